@@ -1,5 +1,6 @@
 //! What the cluster knows about the image of a service.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use swarm_state::Snapshot;
@@ -37,6 +38,12 @@ pub(crate) fn may_declare(
             .tasks_of_service(&service)
             .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
             .any(|task| task.image_metadata().is_some_and(|image| lists(image, path)))
+}
+
+/// Whether one of these mount targets is a `VOLUME` of the image, or is inside one. Databases declare their
+/// data that way, and applications rarely declare their uploads.
+pub(crate) fn has_data_path(image: &ImageMetadata, targets: &BTreeSet<String>) -> bool {
+    targets.iter().any(|target| image.volumes.iter().any(|it| Path::new(target).starts_with(it)))
 }
 
 /// Whether the update to an image that nobody has read is paused. No plan has checked its data path yet.

@@ -15,7 +15,7 @@ pub(super) fn keeps_image(
     service: &Service,
 ) -> Option<RolloutFault> {
     let volume = blocks_return(view, service, entry.before.as_ref()?)?;
-    Some(data_changed(service, volume, service.spec.image()))
+    Some(data_changed(service, &volume, service.spec.image()))
 }
 
 /// A pruned service that cannot return, because `service` has used its volume with another image.

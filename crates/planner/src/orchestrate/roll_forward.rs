@@ -37,7 +37,7 @@ pub(super) fn roll_forward(
     }
     let status = Box::new(UpdateStatus {
         cause: update.and_then(|it| it.cause.clone()),
-        obstacle: Some(data_changed(service, volume, &record.image)),
+        obstacle: Some(data_changed(service, volume.name(), &record.image)),
         ..UpdateStatus::new(UpdateState::Paused, now)
     });
     let changes = match service.previous_spec() {

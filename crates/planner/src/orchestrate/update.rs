@@ -295,7 +295,7 @@ fn rollback(
     let view = builder.view;
     let service = desired.service;
     if let Some(volume) = service.previous_spec().and_then(|it| blocks_return(view, service, it)) {
-        return Err(Box::new(data_changed(service, volume, service.spec.image())));
+        return Err(Box::new(data_changed(service, &volume, service.spec.image())));
     }
     let refused = |why: String| Box::new(RolloutFault::RollbackRefused { why });
     let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start(builder, desired));

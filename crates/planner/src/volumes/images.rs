@@ -1,6 +1,7 @@
 //! Reads from the reports of nodes whether a service can return to an earlier image.
 //!
-//! The node checks again before each start. So a mistake here starts no image on newer files.
+//! For a `single` volume, the node checks again before each start. So a mistake here starts no image on
+//! newer files. Other storage has no records, so only [`blocks_return`] protects it.
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
@@ -8,11 +9,12 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Change, Service, ServiceId, Task, Volume};
+use swarm_types::{Change, Service, ServiceId, Task, TaskState, Volume};
 
 use super::history::period;
 use super::writers::{Data, written};
-use crate::mounts::Mounter;
+use crate::known_image::{has_data_path, known_image};
+use crate::mounts::{Mounter, was_created_with_options};
 
 /// The volume that refuses the image of a task, with its record of the newer image.
 pub(crate) fn refusal<'v>(
@@ -51,9 +53,63 @@ pub(crate) fn order_again(
         .then_some(Change::OrderImage(service.id))
 }
 
-/// The volume that forbids an automatic return from the service's image to the `earlier` spec: its
-/// files have changed, or its node cannot answer. `earlier` may belong to a pruned service.
-pub(crate) fn blocks_return<'v>(
+/// The name of the volume, or the path of the host folder, that forbids an automatic return from the
+/// service's image to the `earlier` spec. `earlier` may belong to a pruned service.
+pub(crate) fn blocks_return(
+    view: &Snapshot,
+    service: &Service,
+    earlier: &ServiceSpec,
+) -> Option<String> {
+    if let Some(volume) = changed_volume(view, service, earlier) {
+        return Some(volume.name().to_owned());
+    }
+    let data = unrecorded_data(view, service.id, earlier, &service.spec)?;
+    let image = service.spec.image();
+    let has_started = view.tasks_of_service(&service.id).any(|task| {
+        // A task that still pulls its image must not keep a mistyped tag from being rolled back.
+        task.spec().container().is_some_and(|it| it.image == image)
+            && task.may_have_started()
+            && (task.status.state >= TaskState::Ready || is_silent(view, task))
+    });
+    has_started.then(|| match data {
+        Data::Volume(name) | Data::Unmanaged(name) => name,
+        Data::Path(path) => path.display().to_string(),
+    })
+}
+
+/// Storage without image records that holds the data path of the `earlier` image, and to which `newer` writes
+/// with another image. Nothing tells whether its files have changed.
+fn unrecorded_data(
+    view: &Snapshot,
+    id: ServiceId,
+    earlier: &ServiceSpec,
+    newer: &ServiceSpec,
+) -> Option<Data> {
+    if is_same_image(earlier.image(), newer.image()) {
+        return None;
+    }
+    let image = known_image(view, id, &earlier.task)?;
+    let is_unrecorded = |data: &Data| match data {
+        Data::Volume(name) => view.volume_by_name(name).map_or_else(
+            || was_created_with_options(view, name),
+            |it| it.scope == VolumeScope::PerNode,
+        ),
+        Data::Unmanaged(_) | Data::Path(_) => true,
+    };
+    let kept = written(view, id, newer);
+    let found = written(view, id, earlier).into_iter().find(|(data, write)| {
+        kept.contains_key(data) && is_unrecorded(data) && has_data_path(image, &write.targets)
+    });
+    found.map(|(data, _)| data)
+}
+
+fn is_silent(view: &Snapshot, task: &Task) -> bool {
+    let node = task.node.and_then(|node| view.node(&node));
+    node.is_none_or(|it| it.status.state != NodeState::Ready)
+}
+
+/// A `single` volume whose files have changed under the service's image, or whose node cannot answer.
+fn changed_volume<'v>(
     view: &'v Snapshot,
     service: &Service,
     earlier: &ServiceSpec,
@@ -63,12 +119,10 @@ pub(crate) fn blocks_return<'v>(
     let order = Some(service).filter(|it| it.spec.annotations.name == *name);
     let order = order.map(|it| it.order_of(image)).unwrap_or_default();
     newer_tasks(view, service, earlier).into_iter().find_map(|(task, volume)| {
-        let node = task.node.and_then(|node| view.node(&node));
-        let is_silent = node.is_none_or(|it| it.status.state != NodeState::Ready);
         let has_changed =
             volume.images.iter().any(|it| it.service == *name && it.refuses(image, order));
         let may_have_written = task.may_have_process() || task.may_have_started();
-        (may_have_written && (has_changed || is_silent)).then_some(volume)
+        (may_have_written && (has_changed || is_silent(view, task))).then_some(volume)
     })
 }
 
@@ -115,11 +169,11 @@ pub(crate) fn newer_tasks<'v>(
     found
 }
 
-/// Why the service stays on the `newer` image.
-pub(crate) fn data_changed(service: &Service, volume: &Volume, newer: &str) -> RolloutFault {
+/// Why the service stays on the `newer` image. `volume` is a name, or the path of a host folder.
+pub(crate) fn data_changed(service: &Service, volume: &str, newer: &str) -> RolloutFault {
     RolloutFault::DataChanged {
         service: service.spec.annotations.name.clone(),
-        volume: volume.name().to_owned(),
+        volume: volume.to_owned(),
         image: newer.to_owned(),
     }
 }
@@ -132,6 +186,13 @@ pub(crate) fn release_warning(
 ) -> Option<String> {
     if is_same_image(service.spec.image(), spec.image()) {
         return None;
+    }
+    if let Some(data) = unrecorded_data(view, service.id, &service.spec, spec) {
+        return Some(format!(
+            "service {} cannot roll back by itself once the new image has started on {data}; {}",
+            spec.annotations.name,
+            data.how_to_share(view, service.id, spec)
+        ));
     }
     let before = written(view, service.id, &service.spec);
     let kept = written(view, service.id, spec).into_keys().filter(|it| before.contains_key(it));

@@ -61,9 +61,11 @@ faults! {
         StackFailed "stack_failed" { stack: String, revision: u64 }
             => format!("revision {revision} of stack {stack} failed");
         /// The service keeps its new image, which may have written data that the older image cannot read. A
-        /// volume of plain files avoids this with the label `swarm.volume.shared=true`.
+        /// volume of plain files avoids this with the label `swarm.volume.shared=true`, and a host folder with
+        /// `swarm.shared-folders`.
         DataChanged "data_changed" { service: String, volume: String, image: String } => format!(
-            "service {service} was not rolled back: volume {volume} may have changed since {} started",
+            "service {service} was not rolled back: {} {volume} may have changed since {} started",
+            if volume.starts_with('/') { "host folder" } else { "volume" },
             distinctive(image)
         ), format!("if the earlier image can read that data, run `swarm service rollback {service}`");
         /// The cluster refused the earlier spec, for example because another service has taken its port.

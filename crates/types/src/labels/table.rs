@@ -459,7 +459,7 @@ pub const LABELS: &[Label] = &[
         kinds: &[Service, Container],
         value: "a list of absolute paths in the container, such as /app/uploads",
         field: "shared_folders",
-        effect: "The mounts at these paths hold plain files, so any number of tasks may write to them.",
+        effect: "The mounts at these paths hold plain files, so any number of tasks and any image may write to them.",
         set: |it, _, text| {
             let paths = text.split(',').map(|path| spec::mount::clean_target(path.trim()));
             it.shared_folders.extend(paths.collect::<Option<Vec<_>>>().ok_or(Fault::Value)?);

@@ -16,7 +16,7 @@ const MOVED: &str = "service db mounts it at /typo instead of /old";
 
 impl Rig {
     /// Adds an image to the registry, and returns its pinned reference.
-    fn push(&mut self, name: &str, volumes: &[&str], ports: &[u16]) -> String {
+    pub(super) fn push(&mut self, name: &str, volumes: &[&str], ports: &[u16]) -> String {
         let image = format!("{name}@sha256:{:064x}", self.registry.len());
         let volumes = volumes.iter().map(ToString::to_string).collect();
         let metadata = ImageMetadata { volumes, ports: ports.to_vec(), ..ImageMetadata::default() };

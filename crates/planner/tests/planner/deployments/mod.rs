@@ -4,6 +4,7 @@ mod admission;
 mod builds;
 mod convergence;
 mod crashes;
+mod data_paths;
 mod deploy;
 mod devices;
 mod disk;

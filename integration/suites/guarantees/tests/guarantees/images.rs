@@ -21,6 +21,11 @@ pub(crate) fn exposes_one_port(image: &str) -> bool {
     config(image).exposed.len() == 1
 }
 
+/// Whether the image has a `VOLUME` at the path of its store.
+pub(crate) fn declares_store(image: &str) -> bool {
+    tag_words(image).any(|it| ImageVolume::parse(it) == Some(ImageVolume::Mounted))
+}
+
 /// Writes the archive of an image whose witnesses report to `judge`.
 pub(crate) fn write(image: &str, judge: SocketAddr, path: &Path) {
     let archive = fs::File::create(path).unwrap();

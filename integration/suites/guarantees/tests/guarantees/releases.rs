@@ -407,6 +407,13 @@ impl Claim<'_> {
                 .lines()
                 .any(|it| it.contains(&full_name) && it.contains("not rolled back"))
             {
+                // Swarm can't see whether these files have changed.
+                if images::declares_store(&service["image"])
+                    && (is_folder(&wanted.store)
+                        || self.hosts.per_node_volumes().contains(&wanted.store))
+                {
+                    continue;
+                }
                 // The changes of another writer count too.
                 let started = self.started(name);
                 let since = started.first().map_or(self.event.end, |it| it.started);

@@ -1,0 +1,42 @@
+//! An image's `VOLUME` protects its data on storage that has no image records.
+
+use super::folders::{cluster, on};
+use super::instances::project;
+use super::*;
+
+#[test]
+fn older_image_does_not_return_to_its_data_path_after_the_newer_one_has_started() {
+    for (mount, declared, newer, kept_for) in [
+        ("/srv/pg", "/data", "db:crash", Some("host folder /srv/pg")),
+        ("pg device=/srv/pg", "/data", "db:crash", Some("volume pg")),
+        ("pg nfs=nas:/pg", "/data", "db:crash", Some("volume pg")),
+        ("pg scope=per-node", "/data", "db:crash", Some("volume pg")),
+        ("/srv/pg", "/data", "db:missing", None),
+        ("/srv/uploads", "", "db:crash", None),
+        ("/srv/pg ro", "/data", "db:crash", None),
+        ("/srv/pg folders=/data", "/data", "db:crash", None),
+        ("pg nfs=nas:/pg shared", "/data", "db:crash", None),
+    ] {
+        let case = format!("{mount}, {declared}, {newer}");
+        let (mut rig, nodes) = cluster();
+        let volumes = Vec::from_iter(declared.split_whitespace());
+        let old = rig.push("db:1", &volumes, &[]);
+        let new = rig.push(newer, &volumes, &[]);
+        rig.submit(&project("s", &old, mount), on(nodes[0]));
+        assert_eq!(rig.finish(), DeploymentState::Completed, "{case}");
+
+        let plan = rig.submit(&project("s", &new, mount), on(nodes[0]));
+        let state = rig.finish();
+
+        let warns = plan.warnings.iter().any(|it| it.contains("cannot roll back"));
+        assert_eq!(warns, kept_for.is_some() || newer == "db:missing", "{case}");
+        let Some(data) = kept_for else {
+            assert_eq!(state, DeploymentState::RolledBack, "{case}");
+            continue;
+        };
+        assert_eq!(state, DeploymentState::NotRolledBack, "{case}");
+        assert_eq!(rig.started("db:1").len(), 1, "{case}");
+        let why = rig.newest().failures.last().unwrap().to_string();
+        assert!(why.contains(&format!("{data} may have changed")), "{case}: {why}");
+    }
+}
