@@ -18,6 +18,7 @@ use swarm_types::{Change, Node, Service};
 use super::folders::Home;
 use super::writers::{Data, Write, is_build, is_one_off, is_single, repository, written};
 use crate::constraint;
+use crate::known_image::{has_data_path, known_image};
 use crate::mounts::{Mounter, driver_option, users_of, was_created_with_options};
 use crate::slots::is_finished;
 
@@ -247,12 +248,27 @@ impl<'v> Instances<'v> {
             if write.tasks > 1 && !has_own_host {
                 rivals.push(Rival::Replicas(write.tasks));
             }
-            if !rivals.is_empty() && !self.is_per_node(service, &data, write.slot) {
-                let clash = |rival| Clash { service, data: data.clone(), rival };
-                clashes.extend(rivals.into_iter().map(clash));
+            if !rivals.is_empty() && self.is_per_node(service, &data, write.slot) {
+                rivals.retain(|it| self.may_share_data_path(service, &write, it));
             }
+            let clash = |rival| Clash { service, data: data.clone(), rival };
+            clashes.extend(rivals.into_iter().map(clash));
         }
         clashes
+    }
+
+    /// Whether the image keeps its data in a `per-node` volume, and one node may run both writers. Other
+    /// `per-node` volumes are usually caches.
+    fn may_share_data_path(&self, service: &Service, write: &Write, rival: &Rival<'_>) -> bool {
+        let view = self.view;
+        // Otherwise the rollback from an image that doesn't exist would count as adding a writer.
+        let image = known_image(view, service.id, &service.spec.task)
+            .or_else(|| known_image(view, service.id, &service.previous_spec()?.task));
+        image.is_some_and(|it| has_data_path(it, &write.targets))
+            && match rival {
+                Rival::Replicas(_) => node_limit(&service.spec, 2).is_none(),
+                Rival::Service(other) => may_share_node(view, service, other),
+            }
     }
 
     /// Whether the data is a volume of which each node should have its own copy.

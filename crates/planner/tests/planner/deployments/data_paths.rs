@@ -2,6 +2,7 @@
 
 use super::folders::{cluster, on};
 use super::instances::project;
+use super::writers::verdict;
 use super::*;
 
 #[test]
@@ -38,5 +39,37 @@ fn older_image_does_not_return_to_its_data_path_after_the_newer_one_has_started(
         assert_eq!(rig.started("db:1").len(), 1, "{case}");
         let why = rig.newest().failures.last().unwrap().to_string();
         assert!(why.contains(&format!("{data} may have changed")), "{case}: {why}");
+    }
+}
+
+#[test]
+fn replicas_may_not_share_a_nodes_copy_of_their_data_path() {
+    for (mount, declared, expected) in [
+        ("pg docker-rules", "/data", "refused"),
+        ("pg scope=per-node", "/data", "refused"),
+        ("pg docker-rules", "", "silent"),
+        ("pg docker-rules per-host=1", "/data", "silent"),
+        ("pg docker-rules shared", "/data", "silent"),
+    ] {
+        let (mut rig, nodes) = cluster();
+        let image = rig.push("db:1", &Vec::from_iter(declared.split_whitespace()), &[]);
+
+        let plan = rig.plan(&project("s", &image, &format!("{mount} replicas=2")), on(nodes[0]));
+
+        assert_eq!(verdict(&plan), expected, "{mount}, {declared}");
+    }
+}
+
+#[test]
+fn second_stack_may_not_share_a_nodes_copy_of_the_data_path() {
+    for (host, expected) in [("n1", "refused"), ("n2", "silent")] {
+        let (mut rig, nodes) = cluster();
+        let image = rig.push("db:1", &["/data"], &[]);
+        rig.submit(&project("s", &image, "pg scope=per-node host===n1"), on(nodes[0]));
+        rig.finish();
+
+        let second = project("t", &image, &format!("pg scope=per-node host==={host}"));
+
+        assert_eq!(verdict(&rig.plan(&second, on(nodes[0]))), expected, "{host}");
     }
 }
