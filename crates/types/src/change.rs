@@ -157,6 +157,9 @@ pub enum Expected {
     Idle,
     /// The object is the cluster, and the group takes no stack further beyond its quota.
     WithinQuota,
+    /// The object is a service. No service of another stack whose spec was written after this log index may
+    /// write to the same storage.
+    NoNewWriter(u64),
 }
 
 /// One write to the replicated state. Changes are proposed in a [`Group`].

@@ -49,6 +49,7 @@ use crate::deployment::{
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::volumes::images::{order_again, release_warning, return_warning};
+use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
 
 /// A request that writes specs.
@@ -260,12 +261,23 @@ fn screen<'v>(cx: AdmissionContext<'v>, changes: &[Change]) -> Result<Effect<'v>
 }
 
 /// Checks a plan as its proposal will be checked, so that a dry run gets the same answer. The state has
-/// rules that apply only to the groups of users.
-fn check_deployment(cx: AdmissionContext<'_>, plan: DeployPlan) -> Result<DeployPlan, Rejection> {
+/// rules that apply only to the groups of users. The state refuses the returned plan if another stack has
+/// begun to write to the same data meanwhile.
+fn check_deployment(
+    cx: AdmissionContext<'_>,
+    mut plan: DeployPlan,
+) -> Result<DeployPlan, Rejection> {
     let caller = cx.caller.to_string();
     let is_deployer = !cx.caller.is_admin();
     let origin = Change::Origin(Box::new(Origin { caller, is_deployer, ..Origin::default() }));
-    rights::check(&Effect::of(cx.view, &[&[origin], &plan.changes[..]].concat())?, cx.caller)?;
+    let effect = Effect::of(cx.view, &[&[origin], &plan.changes[..]].concat())?;
+    rights::check(&effect, cx.caller)?;
+    for (_, service) in effect.services() {
+        if !written(&effect.after, service.id, &service.spec).is_empty() {
+            let what = Expected::NoNewWriter(cx.view.applied());
+            plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
+        }
+    }
     Ok(plan)
 }
 

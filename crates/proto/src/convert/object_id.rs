@@ -54,6 +54,7 @@ impl From<&Expect> for v1::Expect {
             Expected::Version(version) => What::Version(version),
             Expected::SpecVersion(version) => What::SpecVersion(version),
             Expected::Decided(version) => What::Decided(version),
+            Expected::NoNewWriter(index) => What::NoNewWriter(index),
         };
         Self { object: need::enc(&it.object), what: Some(what) }
     }
@@ -69,6 +70,7 @@ impl TryFrom<v1::Expect> for Expect {
             What::Version(version) => Expected::Version(version),
             What::SpecVersion(version) => Expected::SpecVersion(version),
             What::Decided(version) => Expected::Decided(version),
+            What::NoNewWriter(index) => Expected::NoNewWriter(index),
         };
         Ok(Self { object: need::dec(it.object, "object")?, what })
     }

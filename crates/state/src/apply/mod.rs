@@ -34,6 +34,7 @@ mod volume;
 mod volume_image;
 mod volume_lease;
 mod volume_operation;
+mod writers;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -89,6 +90,7 @@ pub(crate) fn group(txn: &mut Txn, group: &Group) -> Result<(), Refusal> {
     let before = has_quota.then(|| txn.tables.clone());
     let first = txn.events.len();
     changes(txn, &group.changes)?;
+    group.expect.iter().try_for_each(|expect| writers::check(txn, expect))?;
     before.map_or(Ok(()), |before| crate::quota::check(&before, &txn.tables, &txn.events[first..]))
 }
 
@@ -204,7 +206,7 @@ impl Txn {
             Expected::Decided(expected) => same(expected, |meta| meta.decided_version),
             Expected::Idle => self.need_idle(object),
             // Checked after the changes.
-            Expected::WithinQuota => Ok(()),
+            Expected::WithinQuota | Expected::NoNewWriter(_) => Ok(()),
         }
     }
 

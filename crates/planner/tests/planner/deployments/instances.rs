@@ -264,6 +264,31 @@ fn second_stack_may_not_run_the_same_image_on_the_same_files() {
 }
 
 #[test]
+fn second_of_two_concurrent_deploys_on_the_same_data_is_planned_again() {
+    for (mount, is_refused) in [
+        ("pg", true),
+        ("/srv/pg", true),
+        ("STACK_pg nfs=nas:/pg", true),
+        ("STACK_pg", false),
+        ("/srv/STACK", false),
+        ("pg shared", false),
+    ] {
+        let (mut rig, nodes) = cluster();
+        let files = project("t", "db:1", mount);
+        let late = rig.plan(&files, on(nodes[0])).unwrap();
+        rig.submit(&project("s", "db:1", mount), on(nodes[0]));
+
+        let group = Group { request: rig.ids.draw(), expect: late.expect, changes: late.changes };
+        let result = rig.world.apply(vec![group]).results.remove(0);
+
+        assert_eq!(result.is_err(), is_refused, "{mount}");
+        if is_refused {
+            assert_eq!(verdict(&rig.plan(&files, on(nodes[0]))), "refused", "{mount}");
+        }
+    }
+}
+
+#[test]
 fn later_change_does_not_bring_two_stacks_together() {
     let same: fn(&mut ServiceSpec) = |it| container(it).image = "db:2".to_owned();
     let writes: fn(&mut ServiceSpec) = |it| first_mount(it).read_only = false;

@@ -48,6 +48,7 @@ cases! {
         |from| Expected::Version(from.draw()),
         |from| Expected::SpecVersion(from.draw()),
         |from| Expected::Decided(from.draw()),
+        |from| Expected::NoNewWriter(from.draw()),
     ]
     ObjectId [
         |from| ObjectId::Cluster(from.draw()),
