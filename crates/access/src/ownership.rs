@@ -159,7 +159,7 @@ impl<'a> Ownership<'a> {
     }
 
     /// A fork has the data and passwords of its source.
-    fn check_source(&self, fork: Option<&Fork>) -> Result<(), Denied> {
+    pub(crate) fn check_source(&self, fork: Option<&Fork>) -> Result<(), Denied> {
         fork.map_or(Ok(()), |it| check_stack(self.caller, "a fork", &it.source))
     }
 

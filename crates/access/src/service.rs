@@ -33,7 +33,9 @@ pub(crate) fn check_write(
     let object = format!("service {name}");
     check_owner(own.caller, "service", name, old.unwrap_or(new).annotations.stack())?;
     match old {
-        Some(old) if is_scaled_or_restarted(old, new) => return Ok(()),
+        Some(old) if is_scaled_or_restarted(old, new) => {
+            return own.check_source(old.annotations.fields.fork.as_ref());
+        }
         Some(old) if old.annotations.stack() != stack => {
             return Err(own.caller.deny(format!("move {object} to another stack"), ADMIN));
         }

@@ -58,7 +58,9 @@ fn check_object(
         }
         (Some(Object::Service(old)), None) => service::check_removal(own, &old.spec),
         // A restart of the task, or of the writers of a volume.
-        (Some(Object::Task(_)), Some(Object::Task(_))) => Ok(()),
+        (Some(Object::Task(old)), Some(Object::Task(_))) => {
+            own.check_source(old.template.service_annotations.fields.fork.as_ref())
+        }
         (None, Some(Object::Network(new))) if new.spec.ingress => {
             Err(own.caller.deny("create the ingress network", ADMIN))
         }

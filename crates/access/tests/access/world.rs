@@ -179,7 +179,7 @@ impl World {
         self.apply(&[Change::SetUpdateStatus(self.service(service).id, status)]);
     }
 
-    fn add_task(&mut self, service: &str) {
+    pub(crate) fn add_task(&mut self, service: &str) {
         let service = self.service(service);
         let template =
             NewTemplate::Service { service: service.id, spec_version: service.meta.spec_version };

@@ -3,6 +3,7 @@
 use swarm_access::Caller;
 use swarm_types::compose_labels::{CONTAINER_NAME, PROJECT};
 use swarm_types::defaults::SHARED_NAMES_LABEL;
+use swarm_types::fork::SOURCE_LABEL;
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
@@ -345,5 +346,28 @@ fn deployer_joins_only_services_that_it_may_change() {
         let mut new = spec("shop_new", "shop");
         container(&mut new).pid = format!("service:{primary}");
         assert_verdict(world.write(&ann(), &[create(new)]), expected, primary);
+    }
+}
+
+#[test]
+fn scaling_or_restarting_a_fork_needs_its_source_too() {
+    let mut world = World::new();
+    let mut fork = spec("rescue_db", "rescue");
+    fork.annotations.labels.insert(SOURCE_LABEL.to_owned(), "bank".to_owned());
+    world.apply(&[create(fork)]);
+    world.add_task("rescue_db");
+    let task = world.task("rescue_db").id;
+    let only_fork = user(Role::Deployer, &["rescue"]);
+    let both = user(Role::Deployer, &["rescue", "bank"]);
+
+    for change in [
+        world.update("rescue_db", |it| it.mode = ServiceMode::Replicated { replicas: 3 }),
+        world.update("rescue_db", |it| it.task.force_update += 1),
+        Change::SetDesired { task, desired: TaskState::Shutdown, reason: Reason::Restarted },
+    ] {
+        let case = format!("{change:?}");
+        let changes = [change];
+        assert_verdict(world.write(&only_fork, &changes), "a fork of stack bank", &case);
+        assert_verdict(world.write(&both, &changes), "", &case);
     }
 }
