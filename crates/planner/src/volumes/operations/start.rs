@@ -142,6 +142,14 @@ pub fn start_operation(
     {
         return Err("invalid snapshot or volume name: use at most 255 printable bytes".to_owned());
     }
+    // A backup outlives the fork's record, so nothing would keep it from later users of the name.
+    let stack = view.volume_by_name(&request.volume).map_or(&request.stack, |it| &it.stack);
+    if request.kind == OperationKind::Backup && view.fork_of(stack).is_some() {
+        return Err(format!(
+            "stack {stack} is a fork, which gets no backups: to keep its data, run `swarm volume \
+             export VOLUME`"
+        ));
+    }
     if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
         return whole_stack::start(view, request, now);
     }

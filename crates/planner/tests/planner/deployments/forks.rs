@@ -1,9 +1,10 @@
 //! The fork `f` of stack `s`.
 
-use swarm_planner::{JobReport, report_job, update_labels};
+use swarm_planner::{JobReport, OperationRequest, report_job, start_operation, update_labels};
 use swarm_types::fault::OperationFault;
 use swarm_types::fork::{Fork, ForkRequest, OUTBOUND_LABEL, SOURCE_LABEL};
 use swarm_types::history::{RestoreSource, SourceKind, StackRevision};
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::PortConfig;
@@ -212,6 +213,22 @@ fn record_outlives_label_changes_and_the_removal_of_all_services() {
     for (key, value) in [(OUTBOUND_LABEL, "true"), (STANDBY_LABEL, "1m")] {
         let labels = [(key.to_owned(), value.to_owned())].into();
         assert!(update_labels(&view, volume, &labels, &[]).unwrap_err().contains("fork"));
+    }
+}
+
+#[test]
+fn backup_of_a_fork_is_refused() {
+    let mut rig = running(&files("s"));
+    fork(&mut rig, files("f"));
+    let view = rig.world.view();
+
+    for (volume, stack, is_fork) in [("f_data", "", true), ("", "f", true), ("s_data", "", false)] {
+        let mut request = OperationRequest::new(OperationId::MAX, OperationKind::Backup, volume);
+        request.stack = stack.to_owned();
+
+        let started = start_operation(&view, &request, &mut rig.ids, rig.world.now);
+
+        assert_eq!(started.is_err_and(|it| it.contains("is a fork")), is_fork, "{request:?}");
     }
 }
 
