@@ -34,7 +34,10 @@ type Group = Vec<HistorySettings>;
 fn follow(known: &mut BTreeMap<VolumeId, HistorySettings>, policy: &HistoryPolicy) {
     let volumes = &policy.volumes;
     let Some(first) = volumes.first() else { return };
-    let labeled = volumes.iter().max_by_key(|it| it.history()).unwrap_or(first);
+    // In a split group, that volume may be on another node. No volume here may take its place, or a
+    // deployer could shorten the period at once by unmounting it.
+    let labeled = volumes.iter().rfind(|it| it.history() == Some(policy.period));
+    let labeled = labeled.map_or(VolumeId::MIN, |it| it.id);
     let max_pause = volumes.iter().filter_map(|it| it.policy().max_pause).min();
     let group = Vec::from_iter(volumes.iter().map(|it| it.id));
     for volume in volumes {
@@ -44,7 +47,7 @@ fn follow(known: &mut BTreeMap<VolumeId, HistorySettings>, policy: &HistoryPolic
             stack: volume.stack.clone(),
             generation: volume.generation,
             period: policy.period,
-            labeled: labeled.id,
+            labeled,
             shorter_from: None,
             revision: policy.revision,
             group: first.id,
@@ -264,4 +267,33 @@ async fn save(
         staging.keep_as_history(snapshot, HistorySnapshot { completed_at, ..about }).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::NodeId;
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// The policy of a node that has one volume of the group, with that label.
+    fn policy(label: Duration, period: Duration) -> HistoryPolicy {
+        let mut volume = testkit::objects::volume(NodeId::MIN);
+        volume.id = VolumeId::MAX;
+        volume.annotations.fields.policy.history = Some(label);
+        HistoryPolicy { volumes: vec![volume], period, revision: None }
+    }
+
+    #[test]
+    fn period_from_a_volume_on_another_node_outlasts_the_group() {
+        for (label, expected) in [(HOUR, 24 * HOUR), (24 * HOUR, HOUR)] {
+            let mut known = BTreeMap::new();
+            follow(&mut known, &policy(label, 24 * HOUR));
+
+            follow(&mut known, &policy(HOUR, HOUR));
+
+            assert_eq!(known[&VolumeId::MAX].period, expected, "{label:?}");
+        }
+    }
 }

@@ -46,7 +46,7 @@ pub struct HistorySettings {
     pub generation: u64,
     /// How long snapshots are kept.
     pub period: Duration,
-    /// The volume whose label gives that period.
+    /// The volume whose label gives that period; [`VolumeId::MIN`] if it is on another node.
     pub labeled: VolumeId,
     /// Set after that volume has left the group: when a shorter period may apply.
     pub shorter_from: Option<Timestamp>,
