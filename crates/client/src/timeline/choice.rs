@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use swarm_types::history::SnapshotReason::{Periodic, Release, Removed, Replaced};
 use swarm_types::history::{RestoreSource, StackRevision};
@@ -9,6 +10,10 @@ use swarm_types::{NodeId, Timestamp};
 
 use super::StateKind::{Backup, History, OldCopy};
 use super::{Gap, RestoreError, SavedState, Subject, Timeline, TimelineVolume};
+
+/// A snapshot this close to the requested time beats any backup, which takes far longer to list and to
+/// restore. History that has not been thinned is always this close.
+const CLOSE_ENOUGH: Duration = Duration::from_secs(120);
 
 /// Where a user wants to go back to.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -203,11 +208,21 @@ impl Timeline {
 
     /// The volumes whose backups could change the choice from this timeline, which has none yet.
     pub(super) fn repositories_for(&self, target: &Target, node: Option<NodeId>) -> Vec<String> {
-        let is_local = self.goal(target).is_ok_and(|goal| !goal.goes_by_time());
+        let goal = self.goal(target).ok();
+        let is_local = goal.is_some_and(|goal| !goal.goes_by_time());
         if is_local || matches!(target, Target::BeforeRelease(_)) {
             return Vec::new();
         }
-        self.needing_backups(&self.choose(target, node).unwrap_or_default().states)
+        let chosen = self.choose(target, node).unwrap_or_default().states;
+        let mut names = BTreeSet::from_iter(self.needing_backups(&chosen));
+        for state in &chosen {
+            let is_distant = goal.is_some_and(|it| it.time.since(state.until) > CLOSE_ENOUGH);
+            let last_backup = self.volumes.get(&state.volume).and_then(|it| it.last_backup);
+            if is_distant && last_backup > Some(state.until) {
+                names.insert(state.volume.clone());
+            }
+        }
+        Vec::from_iter(names)
     }
 
     /// The volumes that may have a better backup than their `chosen` state; all if nothing is chosen.
@@ -216,7 +231,7 @@ impl Timeline {
             let is_covered = volume.has_history
                 && chosen.iter().any(|it| it.volume == **name && it.node == volume.node);
             // A volume that was created again has no record of its predecessor's backups.
-            let may_have_backup = volume.has_backup
+            let may_have_backup = volume.last_backup.is_some()
                 || chosen
                     .iter()
                     .all(|it| it.volume != **name && volume.created_at > Some(it.until));
@@ -281,7 +296,7 @@ impl Timeline {
     ) -> UnchangedReason {
         let own = || self.states.iter().filter(|it| it.volume == name && it.kind != OldCopy);
         let has_history = volume.has_history || own().any(|it| it.kind.is_history());
-        let has_backup = volume.has_backup || own().any(SavedState::is_whole);
+        let has_backup = volume.last_backup.is_some() || own().any(SavedState::is_whole);
         // A release creates its new volumes a moment before its restore point is taken.
         let release = goal.named.and_then(|it| it.revision).map(|it| it.number.saturating_add(1));
         let release = self.deployments.iter().find(|it| Some(it.revision) == release);

@@ -247,6 +247,7 @@ fn describe(tracked: &ClusterVolume, all: &[ClusterVolume], nodes: &[Node]) -> T
     let volume = &tracked.volume;
     let group = group_of(tracked, all);
     let warning = volume.activity.release_point.as_ref().and_then(|it| it.warning.as_ref());
+    let backup = volume.activity.last_backup.as_ref().filter(|it| !it.is_partial);
     TimelineVolume {
         created_at: Some(volume.meta.wall_created_at()),
         stack: volume.stack.clone(),
@@ -254,7 +255,7 @@ fn describe(tracked: &ClusterVolume, all: &[ClusterVolume], nodes: &[Node]) -> T
         is_node_ready: nodes.iter().any(|it| Some(it.id) == tracked.node && is_ready(it)),
         mates: group.iter().skip(1).map(|it| it.volume.name().to_owned()).collect(),
         has_history: group.iter().any(|it| it.volume.history().is_some()),
-        has_backup: volume.activity.last_backup.as_ref().is_some_and(|it| !it.is_partial),
+        last_backup: backup.map(|it| it.taken_at),
         lacks_last_point: matches!(warning, Some(OperationWarning::NoRestorePoint { .. })),
         exclusion: (volume.scope == VolumeScope::PerNode).then_some(UnchangedReason::PerNode),
     }

@@ -85,8 +85,8 @@ pub struct TimelineVolume {
     pub mates: Vec<String>,
     /// Whether it or one of its mates asks for history.
     pub has_history: bool,
-    /// Whether the managers know of a backup of the whole volume.
-    pub has_backup: bool,
+    /// The time of the last backup of the whole volume that the managers know of.
+    pub last_backup: Option<Timestamp>,
     /// Whether the last release started without a restore point of it.
     pub lacks_last_point: bool,
     /// Whether each node has its own copy, or it belongs to another stack.

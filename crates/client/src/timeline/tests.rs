@@ -11,6 +11,7 @@ use crate::{ClusterVolume, VolumeSnapshot, VolumeState, fixture};
 
 const HOME: NodeId = NodeId::MIN;
 const STANDBY: NodeId = NodeId::MAX;
+const SECOND: i64 = 1_000_000_000;
 
 /// Its id is its time, in six digits.
 fn backup(volume: &str, time: i64) -> SavedState {
@@ -59,7 +60,9 @@ fn shop(states: &[SavedState]) -> Timeline {
     for state in states {
         let volume = timeline.volumes.entry(state.volume.clone()).or_insert_with(plain);
         volume.has_history |= state.kind.is_history();
-        volume.has_backup |= state.kind == StateKind::Backup;
+        if state.kind == StateKind::Backup {
+            volume.last_backup = Some(state.from);
+        }
     }
     timeline.add(states.iter().cloned());
     timeline
@@ -179,8 +182,8 @@ fn standby_is_used_only_if_the_home_is_down_or_the_user_asks() {
 #[test]
 fn repositories_are_read_only_where_history_does_not_reach() {
     let mut timeline = shop(&[snapshot("db", 10, Release)]);
-    volume(&mut timeline, "db").has_backup = true;
-    volume(&mut timeline, "files").has_backup = true;
+    volume(&mut timeline, "db").last_backup = Some(Timestamp(15));
+    volume(&mut timeline, "files").last_backup = Some(Timestamp(15));
 
     assert!(timeline.repositories_for(&id(10), None).is_empty());
     assert_eq!(timeline.repositories_for(&at(20), None), ["files"]);
@@ -188,6 +191,21 @@ fn repositories_are_read_only_where_history_does_not_reach() {
     assert_eq!(timeline.repositories_for(&id(5), None), ["db", "files"]);
     volume(&mut timeline, "recreated").created_at = Some(Timestamp(30));
     assert_eq!(timeline.repositories_for(&at(20), None), ["files", "recreated"]);
+}
+
+#[test]
+fn backup_that_may_be_newer_than_thinned_history_is_read_and_chosen() {
+    let mut timeline = shop(&[periodic("db", 10 * SECOND)]);
+
+    for (last_backup, time, is_read) in [(5, 900, false), (20, 70, false), (600, 900, true)] {
+        volume(&mut timeline, "db").last_backup = Some(Timestamp(last_backup * SECOND));
+
+        let read = timeline.repositories_for(&at(time * SECOND), None);
+
+        assert_eq!(read == ["db"], is_read, "backup at {last_backup} s, time {time} s");
+    }
+    timeline.add([backup("db", 600 * SECOND)].into_iter());
+    assert_eq!(chosen(&timeline, &at(900 * SECOND)), format!("db@{}", 600 * SECOND));
 }
 
 #[test]
