@@ -7,6 +7,7 @@ use swarm_types::Service;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::volume_names::original;
 
 use super::volumes::{key, of_volume};
 use super::wording::fault;
@@ -131,7 +132,7 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     })
 }
 
-/// Marked copies whose volume the state lacks, as after a restore of the managers to an earlier time.
+/// Marked copies whose volume the state lacks: after its removal, or a restore of the managers to an earlier time.
 pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
@@ -144,13 +145,23 @@ pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
             }
             let host = node.reference(view.namesakes(node));
             let key = format!("node/{}/unused_volume/{name}", node.id);
-            let text = format!(
-                "volume {name} on {host} has data that this cluster has no record of, and no service \
-                 mounts it"
-            );
+            let (what, keep) = match original(name) {
+                Some(volume) => (
+                    format!("is a copy left from a former volume {volume}"),
+                    format!(
+                        "to keep its files: `swarm volume export --node {host} -o FILE {name}`"
+                    ),
+                ),
+                None => (
+                    "has data that this cluster has no record of".to_owned(),
+                    "deploy a service that mounts it, and adopt the copy as `swarm doctor` then \
+                     advises"
+                        .to_owned(),
+                ),
+            };
+            let text = format!("volume {name} on {host} {what}, and no service mounts it");
             let advice = format!(
-                "deploy a service that mounts it, and adopt the copy as `swarm doctor` then advises; \
-                 if you do not need its data: `swarm volume rm --node {host} {name}`"
+                "{keep}; if you do not need its data: `swarm volume rm --node {host} {name}`"
             );
             let problem = fault(key, ProblemKind::UnusedVolume, name, &text);
             all.push(Problem { severity: Severity::Warning, advice, ..problem });

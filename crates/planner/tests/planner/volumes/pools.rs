@@ -115,3 +115,18 @@ fn removal_of_a_volume_names_its_standby_copy() {
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert_has(&warnings[0], &rig.standby().name);
 }
+
+#[test]
+fn standby_copy_of_a_removed_volume_is_reported_as_left_from_it() {
+    let (mut rig, db) = Rig::with_standby();
+    let copy = rig.standby().name;
+    rig.world.change(swarm_types::Change::RemoveService(db));
+    rig.finish();
+
+    rig.world.change(swarm_types::Change::RemoveVolume(rig.id("pg")));
+
+    let problems = rig.world.problems();
+    let left = problems.iter().find(|it| it.key.ends_with(&copy)).expect("it is reported");
+    assert_has(&left.text, "is a copy left from a former volume pg");
+    assert_has(&left.advice, "swarm volume rm --node");
+}
