@@ -115,10 +115,24 @@ pub(crate) async fn remove(
     request: &v1::RemoveLocalVolumeRequest,
     last_state: LastState,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
+    // After a timeout, the volume is reported as in use.
+    wait_for_cleanup(|| task_states(local, &request.name)).await;
+    // A caller that leaves halfway must not leave a `removed` snapshot of a volume that still exists.
+    let node = local.clone();
+    let request = request.clone();
+    let work = async move { delete(&node, &request, last_state).await };
+    let done = local.tracker.spawn(local.stopping.clone().run_until_cancelled_owned(work)).await;
+    let stopping = || Err(Status::unavailable("the daemon of this node is stopping"));
+    done.ok().flatten().unwrap_or_else(stopping)
+}
+
+async fn delete(
+    local: &LocalNode,
+    request: &v1::RemoveLocalVolumeRequest,
+    last_state: LastState,
+) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     let runtime = &local.runtime;
     let name = &request.name;
-    // After a timeout, the volume is reported as in use.
-    wait_for_cleanup(|| task_states(local, name)).await;
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
     let copy = runtime.stored_volume(name).await.map_err(|error| refused(&error))?;
     let mut removal = runtime.remove_volume(name);
