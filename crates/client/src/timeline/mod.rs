@@ -17,6 +17,7 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use swarm_types::history::SnapshotReason;
 use swarm_types::object::deployment::DeploymentView;
 use swarm_types::{NodeId, Timestamp};
 
@@ -165,6 +166,17 @@ impl Timeline {
         let mut moments = Vec::from_iter(moments.into_values());
         moments.sort_by_key(|it| it.from);
         moments
+    }
+
+    /// For each volume name, the snapshot that its last removal took.
+    #[must_use]
+    pub fn last_removals(&self) -> Vec<&SavedState> {
+        let removal = StateKind::History(SnapshotReason::Removed);
+        let last = |name: &String| {
+            let own = self.states.iter().filter(|it| it.volume == *name && it.kind == removal);
+            own.max_by_key(|it| it.until)
+        };
+        self.volumes.keys().filter_map(last).collect()
     }
 
     fn node_gap(&self, node: Option<NodeId>) -> Option<&Gap> {

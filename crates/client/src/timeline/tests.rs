@@ -164,6 +164,14 @@ fn removed_volume_returns_unless_the_stack_ran_without_it() {
 }
 
 #[test]
+fn only_the_last_removal_of_each_volume_is_offered() {
+    let last = snapshot("db", 30, Removed);
+    let timeline = shop(&[last.clone(), snapshot("db", 10, Removed), periodic("files", 40)]);
+
+    assert_eq!(timeline.last_removals(), [&last]);
+}
+
+#[test]
 fn standby_is_used_only_if_the_home_is_down_or_the_user_asks() {
     let node = |it: &Timeline, wanted| it.choose(&at(20), wanted).map(|it| it.states[0].node);
     let mut timeline = shop(&[periodic("db", 10), on_standby(periodic("db", 10))]);

@@ -55,7 +55,10 @@ impl Plan {
         options: &DeployOptions,
         client: &Client,
     ) -> anyhow::Result<Self> {
-        let outcome = client.deploy_stack(stack, options, WriteMode::DryRun).await?;
+        let mut outcome = client.deploy_stack(stack, options, WriteMode::DryRun).await?;
+        if outcome.data_effects.iter().any(|it| it.kind == DataEffectKind::StartsEmpty) {
+            outcome.warnings.extend(super::volumes::restorable(stack, client).await);
+        }
         let rows = client.stack_services(&stack.name).await?;
         Ok(Self { outcome, present: rows.into_iter().map(|row| row.service).collect() })
     }

@@ -181,6 +181,8 @@ fn removed_volume_returns_until_it_is_purged(rig: &Rig) {
     rig.run("down");
     let removed = rig.swarm("volume rm shop_data");
     assert!(!rig.volume("m1", "shop_data").exists(), "{removed}");
+    let planned = rig.swarm("up --dry-run");
+    assert!(planned.stderr.contains("its history still has the data"), "{planned}");
 
     let _ = removed.follow("volume restore", |it| rig.folder.swarm(it)).ok();
 
