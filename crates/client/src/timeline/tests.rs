@@ -143,6 +143,18 @@ fn volumes_of_one_task_get_the_same_moment() {
 }
 
 #[test]
+fn snapshots_over_five_seconds_apart_cause_a_warning() {
+    for (seconds, expected) in [(5, 0), (6, 1)] {
+        let timeline = shop(&[periodic("db", SECOND), periodic("files", (1 + seconds) * SECOND)]);
+
+        let warnings = timeline.choose(&at(60 * SECOND), None).unwrap().warnings;
+
+        assert_eq!(warnings.len(), expected, "{warnings:?}");
+        assert!(warnings.iter().all(|it| it.contains("db goes back 6 seconds further")));
+    }
+}
+
+#[test]
 fn each_volume_without_a_state_is_named_with_its_reason() {
     let mut timeline =
         shop(&[snapshot("a", 10, Release), periodic("b", 20), backup("c", 5), periodic("d", 20)]);

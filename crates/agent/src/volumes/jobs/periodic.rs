@@ -207,7 +207,7 @@ impl Timer {
         group: &[HistorySettings],
         interval: Duration,
     ) -> Result<bool, CopyFailure> {
-        let step = Timestamp::now().since(Timestamp(0)).as_nanos().checked_div(interval.as_nanos());
+        let step = step_at(Timestamp::now(), interval);
         let mut present = Vec::new();
         let mut copies = Vec::new();
         for settings in group {
@@ -226,6 +226,11 @@ impl Timer {
         }
         Ok(true)
     }
+}
+
+/// The number of whole intervals since the epoch, which all nodes agree on.
+fn step_at(time: Timestamp, interval: Duration) -> Option<u128> {
+    time.since(Timestamp(0)).as_nanos().checked_div(interval.as_nanos())
 }
 
 /// Keeps a snapshot of all sources, or of none.
@@ -283,6 +288,15 @@ mod tests {
         volume.id = VolumeId::MAX;
         volume.annotations.fields.policy.history = Some(label);
         HistoryPolicy { volumes: vec![volume], period, revision: None }
+    }
+
+    #[test]
+    fn snapshot_is_due_at_the_start_of_each_minute() {
+        let at = |second| Timestamp(0).after(Duration::from_secs(second));
+
+        let steps = [599, 600, 659, 660].map(|it| step_at(at(it), Duration::from_secs(60)));
+
+        assert_eq!(steps, [9, 10, 10, 11].map(Some));
     }
 
     #[test]
