@@ -115,7 +115,8 @@ fn host_without_btrfs_passes_with_a_hint() {
     let checked =
         node.run_daemon(check_with(&node, "btrfs", "echo 'libzstd is gone' >&2; exit 127"));
 
-    for words in ["hint     volumes cannot have a standby copy", "libzstd is gone", "btrfs-progs"] {
+    let hint = "hint     volumes cannot have history or a standby copy";
+    for words in [hint, "libzstd is gone", "btrfs-progs"] {
         assert!(checked.ok().contains(words), "{words}: {checked}");
     }
     assert_no_traces(&node);
