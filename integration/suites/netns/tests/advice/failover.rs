@@ -34,6 +34,8 @@ fn advice_for_a_host_that_is_lost_during_a_backup_recovers_recent_writes() {
     });
 
     let _ = rig.0.dev(&["partition", "w2"]).ok();
+    // The node would remove an old copy without later writes.
+    fs::write(rig.row("w2", "pg"), "not copied").unwrap();
     let doctor = rig.until("m1", "doctor", |ran| ran.stdout.contains("node w2 is down"));
     assert!(doctor.stdout.contains("check its daemon and network"), "{doctor}");
     assert!(!doctor.stdout.contains("node rm"), "{doctor}");
