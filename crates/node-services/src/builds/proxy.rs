@@ -1,6 +1,7 @@
 //! Passes the calls of a client on to its builder. Only `Solve`, `Session` and `Prune` change on the way.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub(super) struct Proxy {
     pub(super) inputs: Option<Inputs>,
     /// Digest of the first image that the node has stored for this client.
     pub(super) image: OnceLock<String>,
+    /// Whether a build of this client has failed.
+    pub(super) has_failed: Arc<AtomicBool>,
     /// By the id of each build: a token that is cancelled when the node has edited its `Solve`.
     solves: watch::Sender<HashMap<String, CancellationToken>>,
 }
@@ -58,6 +61,7 @@ impl Proxy {
             caller,
             inputs,
             image: OnceLock::new(),
+            has_failed: Arc::default(),
             solves: watch::Sender::default(),
         })
     }
@@ -80,7 +84,11 @@ impl Proxy {
         scope: Scope,
     ) -> Result<Response, Status> {
         match request.uri().path().strip_prefix("/moby.buildkit.v1.Control/") {
-            Some("Solve") => self.solve(request, &peer).await,
+            Some("Solve") => {
+                let answer = self.solve(request, &peer).await;
+                self.has_failed.fetch_or(is_failure(&answer), Ordering::Relaxed);
+                answer
+            }
             Some("Prune") => self.prune(request, &peer).await,
             Some("Session") => Ok(session::accept(self, request, &scope)),
             Some("Status") => {
@@ -214,5 +222,31 @@ impl Proxy {
                 Body::new(StreamBody::new(frames))
             }),
         })
+    }
+}
+
+/// Whether the answer to a `Solve` reports a failed build. An answer without messages has its status in the headers.
+fn is_failure(answer: &Result<Response, Status>) -> bool {
+    let code = match answer {
+        Ok(response) => Status::from_header_map(response.headers()).map(|it| it.code()),
+        Err(status) => Some(status.code()),
+    };
+    !matches!(code, None | Some(Code::Ok | Code::Cancelled))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn solve_fails_by_an_error_or_by_the_status_in_its_headers() {
+        for (code, expected) in [(Code::Ok, false), (Code::Cancelled, false), (Code::Unknown, true)]
+        {
+            let forwarded = Status::new(code, "").into_http::<Body>();
+
+            assert_eq!(is_failure(&Ok(forwarded)), expected, "{code:?}");
+            assert_eq!(is_failure(&Err(Status::new(code, ""))), expected, "{code:?}");
+        }
+        assert!(!is_failure(&Ok(Response::new(Body::empty()))));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -82,6 +83,7 @@ pub(crate) async fn connect(
         first(&mut parts).await?.session_headers.iter().filter_map(header).collect();
     let caller = swarm_manager::local_caller().into();
     let proxy = Proxy::new(builders.clone(), builders.acquire("").await?, caller, None);
+    let has_failed = Arc::clone(&proxy.has_failed);
     let (tunnel, written) = Tunnel::open();
     let client = tunnel.join(parts.map_ok(|it| it.data).map_err(io::Error::other));
     let served = if headers.is_empty() {
@@ -93,11 +95,16 @@ pub(crate) async fn connect(
     scope.spawn(Box::pin(
         served.map(|result| tracing::debug!(?result, "a client left the builder")),
     ));
-    Ok(Response::new(Box::pin(written.map(move |data| {
+    let answers = written.map(move |data| {
         // The answer owns the tasks, so they end when the caller leaves.
         let _ = &tasks;
-        Ok(v1::BuilderBytes { data, session_headers: Vec::new() })
-    }))))
+        Ok::<_, Status>(v1::BuilderBytes { data, session_headers: Vec::new() })
+    });
+    // The call's status becomes its outcome in the audit log.
+    let failure = futures::stream::once(async move {
+        has_failed.load(Ordering::Relaxed).then(|| Err(Status::aborted("a build has failed")))
+    });
+    Ok(Response::new(answers.chain(failure.filter_map(std::future::ready)).boxed()))
 }
 
 pub(crate) async fn cache(

@@ -100,6 +100,7 @@ fn calls_of_each_api_are_logged_and_survive_floods_and_kills() {
 
     viewers_doctor_logs_no_refusal(&hosts);
     successful_streams_are_done(&hosts);
+    failed_build_is_failed(&hosts);
     flood_hides_no_other_refusal(&hosts);
     open_call_survives_a_kill(&hosts);
     for node in ["m1", "w1"] {
@@ -132,6 +133,16 @@ fn successful_streams_are_done(hosts: &Hosts) {
         if log.contains("started") { Err(log) } else { Ok(log) }
     });
     assert!(!log.contains("interrupted"), "{log}");
+}
+
+fn failed_build_is_failed(hosts: &Hosts) {
+    let log = hosts.on("m1", "swarm audit --format '{{.Call}} {{.Outcome}}'");
+    assert!(!log.ok().contains("ConnectBuilder failed"), "{log}");
+
+    let _ =
+        hosts.on("m1", "! printf 'FROM busybox:test\\nRUN false' | docker build --quiet -").ok();
+
+    hosts.expect("m1|local root||docker|Images/ConnectBuilder|failed");
 }
 
 fn flood_hides_no_other_refusal(hosts: &Hosts) {
