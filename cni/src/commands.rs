@@ -108,7 +108,7 @@ async fn status(client: &Client) -> Result<String, Failure> {
         LocalState::Active => Ok(String::new()),
         _ if !info.error.is_empty() => Err(unavailable(info.error)),
         _ => Err(unavailable(
-            "this node is in no swarm: use `swarm init` or `swarm join`".to_owned(),
+            "this node is not in a cluster: use `swarm init` or `swarm join`".to_owned(),
         )),
     }
 }

@@ -8,12 +8,12 @@
     - name: Read the state of the node
       ansible.builtin.import_role: { name: swarm, tasks_from: info }
 
-    - name: Refuse a host outside of the swarm
+    - name: Refuse a host outside of the cluster
       ansible.builtin.fail:
-        msg: "this host is in no swarm: run site.yml first"
+        msg: "this host is not in a cluster: run site.yml first"
       when: swarm_node.LocalNodeState | default('') != 'active'
 
-    - name: Group the hosts by their part in the swarm
+    - name: Group the hosts by their part in the cluster
       ansible.builtin.group_by:
         key: >-
           swarm_{{ 'worker' if not swarm_node.ControlAvailable

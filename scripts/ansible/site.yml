@@ -16,5 +16,5 @@
       ansible.builtin.import_role: { name: swarm, tasks_from: package }
     - name: Open the firewall to the other nodes
       ansible.builtin.import_role: { name: swarm, tasks_from: firewall }
-    - name: Create the swarm or join it
+    - name: Create the cluster or join it
       ansible.builtin.import_role: { name: swarm, tasks_from: cluster }

@@ -43,7 +43,7 @@ pub(crate) async fn drained(
         timeout(NOTICE_TIMEOUT, state.wait_for(|state| availability(state).is_some())).await;
     let reported = reported.ok().and_then(Result::ok).and_then(|state| availability(&state));
     match reported {
-        None => return warn!("no manager moves the tasks of this host: they end with it"),
+        None => return warn!("no manager moves the tasks of this host: they stop with it"),
         Some(Availability::Pause) => {
             return info!("the managers keep the tasks of this paused node");
         }
@@ -57,9 +57,9 @@ pub(crate) async fn drained(
     tokio::select! {
         ended = timeout(DRAIN_TIMEOUT, tasks.wait_for(have_ended)) => match ended {
             Ok(_) => info!("all tasks have left this host"),
-            Err(_) => warn!("some tasks have not left this host in time: they end with it"),
+            Err(_) => warn!("some tasks have not left this host in time: they stop with it"),
         },
-        () = abandoned(state) => warn!("no manager answers any more: the tasks end with this host"),
+        () = abandoned(state) => warn!("no manager answers now: the tasks stop with this host"),
     }
 }
 

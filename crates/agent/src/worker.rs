@@ -289,7 +289,7 @@ impl<E: Executor> Worker<E> {
         let deadline = Instant::now() + CLEAR_DEADLINE;
         for (task, running) in &mut self.runners {
             if timeout_at(deadline, &mut running.runner).await.is_err() {
-                warn!(%task, "a task did not end in time: its container stays if the node leaves");
+                warn!(%task, "a task did not stop in time: its container stays if the node leaves");
             }
         }
     }
@@ -303,7 +303,7 @@ impl<E: Executor> Worker<E> {
         let runners: Vec<_> = alive.map(|running| running.runner).collect();
         for runner in runners {
             if timeout_at(deadline, runner).await.is_err() {
-                warn!("a task's runner did not end in time and was aborted");
+                warn!("a task's runner did not stop in time and was aborted");
             }
         }
     }
@@ -313,7 +313,7 @@ impl<E: Executor> Worker<E> {
     pub(crate) async fn finished(self) {
         for running in self.runners.into_values() {
             let ended = timeout_at(Instant::now() + Duration::from_secs(20), running.runner).await;
-            assert!(ended.is_ok(), "a runner goes on");
+            assert!(ended.is_ok(), "a runner is still running");
         }
     }
 

@@ -51,7 +51,7 @@ impl Refusals {
         }
         self.reported = self.omitted;
         let summary = self.summary.get_or_insert_with(|| Entry::omitted(group, String::new()));
-        summary.reason = format!("further refused calls within a minute: {}", self.omitted);
+        summary.reason = format!("more refused calls within a minute: {}", self.omitted);
         Some(summary.clone())
     }
 }

@@ -117,7 +117,7 @@ async fn flood_of_refusals_is_counted_and_hides_no_other_call() {
 
     let outcomes = outcomes(&read_since(&log, None).await.unwrap());
     assert_eq!(outcomes.iter().filter(|it| *it == "Flood refused no").count(), 60);
-    let summary = "omitted further refused calls within a minute: 940";
+    let summary = "omitted more refused calls within a minute: 940";
     assert_eq!(outcomes[60..], [summary, "Other refused no", "Exec started"]);
 }
 
@@ -136,8 +136,8 @@ async fn count_of_omitted_refusals_survives_a_kill_and_restarts_each_minute() {
     writer.handle(refusal(), start + PERIOD);
     let later = outcomes(&on_disk(dir.path()).await.unwrap());
 
-    assert_eq!(killed[60..], ["omitted further refused calls within a minute: 64"]);
-    assert_eq!(later[60], "omitted further refused calls within a minute: 100");
+    assert_eq!(killed[60..], ["omitted more refused calls within a minute: 64"]);
+    assert_eq!(later[60], "omitted more refused calls within a minute: 100");
     assert_eq!(later.len(), 62);
 }
 

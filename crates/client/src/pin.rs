@@ -262,7 +262,7 @@ fn digest_source<'s>(spec: &ServiceSpec, services: &[&'s ServiceSpec]) -> Option
 /// Gives `spec` the image of `source`, and returns the warning.
 fn take_digest(spec: &mut ServiceSpec, source: &ServiceSpec, failure: &Status) -> String {
     let warning = format!(
-        "cannot look up image {}: {}; using the present digest of service {}, which may be an old build",
+        "cannot look up image {}: {}; using the current digest of service {}, which may be an old build",
         spec.image(),
         failure.message(),
         source.annotations.name

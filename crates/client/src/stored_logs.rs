@@ -154,7 +154,7 @@ impl StoredLogs {
     pub fn notices(&self, nodes: &[Node], time: fn(Timestamp) -> String) -> Vec<String> {
         let expired = self.expired_before.map(time);
         let expired =
-            expired.map(|at| format!("Logs of tasks that ended before {at} have expired"));
+            expired.map(|at| format!("Logs of tasks that stopped before {at} have expired"));
         let missing = self.missing.iter().map(|why| format!("Logs may be missing from {why}"));
         let gaps = self.gaps.iter().map(|((service, id), (from, to))| {
             let node = nodes.iter().find(|node| node.id == *id);

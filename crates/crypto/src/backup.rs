@@ -46,7 +46,7 @@ const COST: (u32, u32, u32) = (64 << 10, 3, 4);
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not a backup.
-    #[error("this is not a backup of a swarm")]
+    #[error("this is not a backup of a cluster")]
     Foreign,
     /// Written by a newer version.
     #[error("it has format {found}, this version reads up to {FORMAT}: install a newer version")]

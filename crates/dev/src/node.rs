@@ -86,7 +86,7 @@ fn ensure(part: Part, paths: &NodePaths, words: [&str; 2], program: &Path) -> Re
             // process exits in that case.
             _ if Process::find(&file).is_some() => {}
             Some(Some(status)) => {
-                let why = format!("{} of {} ended ({status}); {}", part.name(), words[1], end());
+                let why = format!("{} of {} exited ({status}); {}", part.name(), words[1], end());
                 return Err(DevError::Refused(why));
             }
             Some(None) => {}

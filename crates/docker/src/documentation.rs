@@ -8,9 +8,9 @@ use crate::routes::{Support, endpoints};
 const HEAD: &str = "\
 # Docker compatibility
 
-Swarm serves the Docker Engine API for a swarm and its tasks, versions 1.24 to 1.52. These clients are
+Swarm serves the Docker Engine API for a cluster and its tasks, versions 1.24 to 1.52. These clients are
 tested without changes: the `docker` command line 20.10 and 28 with `docker stack deploy`, docker-py,
-aiodocker, dockerode, Ansible's `community.docker` modules for swarms, Testcontainers for Python and Node.js,
+aiodocker, dockerode, Ansible's `community.docker` modules for swarm mode, Testcontainers for Python and Node.js,
 Prometheus' service discovery, Traefik's swarm provider, and Portainer's agent. [Traefik and Portainer](../guides/tools.md)
 says how to run these.
 
@@ -37,7 +37,7 @@ says how to run these.
 - `docker build`, `docker buildx` and `docker compose build` use the [BuildKit of the node](../guides/builds.md).
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
 - Containers of services are tasks.
-  `docker stop` and `rm --force` end a container. Its service starts another one, unless its restart condition is
+  `docker stop` and `rm --force` stop a container. Its service starts another one, unless its restart condition is
   `none`. On a manager this counts as no attempt; on a worker the restart policy decides. For such a service of
   `swarm up` both are refused, because Compose would leave the container stopped.
   `docker kill` sends the signal. On a manager, `docker restart` replaces the container under every policy, except in

@@ -192,7 +192,7 @@ fn container_routes() -> Vec<Route> {
             .differs("not for containers of services; a message has at most 1 MiB"),
         post("/containers/{id}/resize", containers::change::resize).differs(OWN),
         post("/containers/{id}/wait", containers::wait)
-            .differs("for a container of a service, until it has ended"),
+            .differs("for a container of a service, until it has exited"),
         get("/containers/{id}/changes", containers::archive::changes).differs(NEAR),
         get("/containers/{id}/export", containers::archive::export).differs(NEAR),
         served("HEAD", "/containers/{id}/archive", containers::archive::stat).differs(NEAR),

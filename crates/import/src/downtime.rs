@@ -90,7 +90,7 @@ impl Downtime {
             _ => format!(" The copy of {} takes about {minutes} min.", decimal_size(bytes)),
         };
         let jobs =
-            self.jobs.values().map(|name| format!("Job {name} must have ended there first.\n"));
+            self.jobs.values().map(|name| format!("Job {name} must have finished there first.\n"));
         let jobs: String = jobs.collect();
         if self.services.is_empty() {
             return format!("{jobs}No service stops there.{copy}\n");
@@ -312,7 +312,7 @@ mod tests {
 
         let announcement = downtime(&services, &ids, Deploy::OnSharedHosts).announcement();
 
-        assert!(announcement.starts_with("Job job must have ended"), "{announcement}");
+        assert!(announcement.starts_with("Job job must have finished"), "{announcement}");
         assert!(announcement.contains("run here: edge, web.\nTo start"), "{announcement}");
         assert!(downtime(&services, &ids, Deploy::OnOtherHosts).is_empty());
     }

@@ -19,7 +19,7 @@ pub const STOPPED_LABEL: &str = "swarm.import.stopped";
 
 /// Reads an object. Keys match in any case. The error names the `kind`, the object and the field.
 pub(crate) fn try_one<T: DeserializeOwned>(kind: &str, object: &Value) -> anyhow::Result<T> {
-    decode(object).with_context(|| format!("read {kind} {} of the old swarm", name(object)))
+    decode(object).with_context(|| format!("read {kind} {} of the old cluster", name(object)))
 }
 
 /// The name of an object for a message, or else its id.

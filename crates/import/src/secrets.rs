@@ -217,7 +217,7 @@ async fn ended(docker: &mut Docker, service: &str, place: &JobTarget) -> anyhow:
             }
             state => anyhow::ensure!(
                 Instant::now() < deadline,
-                "the service {NAME} did not end within {} s: {state} {why}; name an image with --image \
+                "the service {NAME} did not finish within {} s: {state} {why}; name an image with --image \
                  if the manager takes no tasks",
                 JOB_TIMEOUT.as_secs()
             ),

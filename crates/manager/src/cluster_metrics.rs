@@ -198,7 +198,7 @@ fn services(snapshot: &Snapshot) -> [MetricFamily; 6] {
         ),
         family(
             "swarm_service_tasks_updated",
-            "Running tasks that have the present version of the service.",
+            "Running tasks that have the current version of the service.",
             |_, counts| number(counts.updated),
         ),
         family(

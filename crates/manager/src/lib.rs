@@ -312,7 +312,7 @@ impl Manager {
         if tokio::time::timeout(STOP_DEADLINE, self.core.tracker.wait()).await.is_err() {
             tracing::warn!(
                 left = self.core.tracker.len(),
-                "the manager's tasks did not end in time"
+                "the manager's tasks did not stop in time"
             );
         }
     }

@@ -396,7 +396,7 @@ impl HostNetwork {
         let deleted =
             self.with(|kernel| reset::forget_clients(&mut kernel.nft, netns).map_err(failed));
         if let Err(error) = deleted {
-            warn!(id, %error, "connections to an ended task stay tracked until they expire");
+            warn!(id, %error, "connections to a stopped task stay tracked until they expire");
         }
     }
 

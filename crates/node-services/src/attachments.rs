@@ -38,7 +38,7 @@ impl attachments_server::Attachments for ContainerAttachments {
         let request = request.into_inner().settings.unwrap_or_default();
         let attachments = self.present().await?.ok_or_else(|| {
             Status::failed_precondition(
-                "this node is in no swarm: use `swarm init` or `swarm join` first",
+                "this node is not in a cluster: use `swarm init` or `swarm join` first",
             )
         })?;
         self.change(async move {

@@ -335,7 +335,7 @@ async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
         format!("; task {name} of service {service} is being removed: try again when it is gone")
     } else if task.status.state.is_terminal() {
         format!(
-            "; task {name} has ended, and stays in the history of service {service}: wait until \
+            "; task {name} has stopped, and stays in the history of service {service}: wait until \
              newer tasks replace it there, or run `swarm service rm {service}` and deploy again"
         )
     } else {

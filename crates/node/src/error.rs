@@ -75,9 +75,9 @@ pub enum NodeError {
     },
     /// The node is part of a cluster already.
     #[error(
-        "this node is already part of a swarm (`swarm info` shows which): first run \
-         `swarm leave`, or on a manager `swarm leave --force`; a swarm's state is erased when its \
-         last manager leaves"
+        "this node is already part of a cluster (`swarm info` shows which): first run \
+         `swarm leave`, or on a manager `swarm leave --force`; a cluster's state is erased when \
+         its last manager leaves"
     )]
     Member,
     /// A node outside of a cluster joins without a token.
@@ -104,25 +104,25 @@ pub enum NodeError {
     )]
     KeepsAvailability,
     /// The node is part of no cluster.
-    #[error("this node is not part of a swarm")]
+    #[error("this node is not part of a cluster")]
     NoMember,
     /// A manager leaves only when it is forced to.
     #[error(
-        "you are attempting to leave the swarm on a node that is participating as a manager: run \
+        "you are attempting to leave the cluster on a node that is participating as a manager: run \
          `swarm node demote self` first, or use `--force` to ignore this message"
     )]
     ManagerStays,
     /// The same for a manager that may be the last one.
     #[error(
-        "you are attempting to leave the swarm on a node that is participating as a manager; \
-         removing the last manager erases all current state of the swarm: use `--force` to \
+        "you are attempting to leave the cluster on a node that is participating as a manager; \
+         removing the last manager erases all current state of the cluster: use `--force` to \
          ignore this message"
     )]
     LastManagerStays,
     /// A node with the data of these volumes leaves without `--force`.
     #[error(
-        "this node has the only copy of these volumes: {0}; `--force` leaves the swarm and deletes \
-         no data, but the volumes are then lost to the cluster, and their tasks wait"
+        "this node has the only copy of these volumes: {0}; `--force` leaves the cluster and \
+         deletes no data, but the volumes are then lost to the cluster, and their tasks wait"
     )]
     VolumesStay(String),
     /// A node that leaves without `--force` cannot read its volumes.
@@ -136,7 +136,7 @@ pub enum NodeError {
     },
     /// No manager accepts a connection.
     #[error(
-        "join the swarm at {remotes}: {why}; check that this is the address of a manager, and that no \
+        "join the cluster at {remotes}: {why}; check that this is the address of a manager, and that no \
          firewall closes the port"
     )]
     Unreached {
@@ -146,7 +146,7 @@ pub enum NodeError {
         why: String,
     },
     /// The cluster does not admit the node.
-    #[error("join the swarm at {remote}: {why}")]
+    #[error("join the cluster at {remote}: {why}")]
     NotAdmitted {
         /// The manager that was contacted.
         remote: String,
@@ -200,15 +200,16 @@ pub enum NodeError {
     NoManager,
     /// `--force-new-cluster` would create a second cluster while the first still has a quorum.
     #[error(
-        "a quorum of this swarm's managers answers: the swarm does not need recovery; to remove \
-         managers, run `swarm node demote` and `swarm node rm`, which avoids splitting the swarm"
+        "a quorum of this cluster's managers answers: the cluster does not need recovery; to \
+         remove managers, run `swarm node demote` and `swarm node rm`, which avoids splitting \
+         the cluster"
     )]
     HasQuorum,
     /// The manager's keys are encrypted with the unlock key.
     #[error("this manager is locked: run `swarm unlock` first")]
     Locked,
     /// The manager is already unlocked.
-    #[error("swarm is not locked")]
+    #[error("this node is not locked")]
     NotLocked,
     /// The manager's keys are encrypted with another unlock key.
     #[error(
@@ -217,13 +218,13 @@ pub enum NodeError {
     )]
     WrongKey,
     /// The newest state of the cluster is not known.
-    #[error("read the state of the swarm")]
+    #[error("read the state of the cluster")]
     Read(#[from] swarm_raft::ReadError),
     /// The backup cannot be restored.
     #[error("{0}")]
     Backup(String),
     /// The node is being stopped.
-    #[error("the node is stopping; start it again, `swarm info` then shows its swarm")]
+    #[error("the node is stopping; start it again, `swarm info` then shows its cluster")]
     Stopping,
     /// The node's certificate or its root cannot be made or used.
     #[error("certificates of the node: {0}")]

@@ -21,7 +21,7 @@ pub(crate) async fn within<T>(
         tracing::warn!(
             what,
             waited_s = deadline.as_secs(),
-            "did not end in time: continuing without it"
+            "did not stop in time: continuing without it"
         );
     }
     done
@@ -31,7 +31,7 @@ pub(crate) async fn within<T>(
 pub(crate) async fn all(tracker: &TaskTracker) {
     tracker.close();
     if within(TASKS_DEADLINE, "the node's tasks", tracker.wait()).await.is_none() {
-        tracing::warn!(left = tracker.len(), "tasks that did not end");
+        tracing::warn!(left = tracker.len(), "tasks that did not stop");
     }
 }
 

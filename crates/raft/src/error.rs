@@ -332,7 +332,7 @@ fn not_leader(leader: Option<&NodeId>) -> String {
     match leader {
         Some(leader) => format!("not the leader; node {leader} is"),
         None => {
-            "the swarm has no leader: an election is under way, or too few managers are online; \
+            "the cluster has no leader: an election is under way, or too few managers are online; \
              `swarm info` shows which answer"
                 .to_owned()
         }

@@ -105,7 +105,7 @@ impl fmt::Display for Referrer<'_> {
             Self::Service(service) => write!(f, "service {}", service.spec.annotations.name),
             Self::Revision(deployment, _) => f.write_str(&describe_revision(deployment)),
             Self::Task(task) => {
-                write!(f, "task {}: remove it when the task has ended", task.name())
+                write!(f, "task {}: remove it when the task has stopped", task.name())
             }
             Self::Previous(service, _) => write!(
                 f,

@@ -175,7 +175,7 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
         settings.push(escape(setting, CDI_EFFECT));
     }
     for (key, mode, effect) in [
-        ("pid", pid, "sees and may end all processes of its node"),
+        ("pid", pid, "sees and may kill all processes of its node"),
         ("ipc", ipc, "reads and writes the shared memory of its node"),
     ] {
         // Docker's clients name the default mode of a plain container.

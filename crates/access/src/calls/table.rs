@@ -379,7 +379,7 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     Call::new("Images/Pull", Admin)
         .audit(|_, bytes| of(bytes, |it: v1::PullRequest| audit::image(&it.reference)))
-        .alternative("nodes pull the images of services by themselves"),
+        .alternative("nodes pull the images of services automatically"),
     Call::new("Images/ListCopies", Admin).unlogged(),
     Call::new("Images/ListTags", Admin).unlogged(),
     Call::new("Images/Push", Admin)

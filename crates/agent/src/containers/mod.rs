@@ -470,7 +470,7 @@ impl Containers {
         self.0.parts.executor.runtime.kill(id.as_str(), signal).await?;
         if signal == Signal::KILL && tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {
             return Err(ContainerError::State(format!(
-                "container {} has not ended after SIGKILL: its process may wait for a disk or an NFS server",
+                "container {} has not exited after SIGKILL: its process may wait for a disk or an NFS server",
                 id.to_hex()
             )));
         }

@@ -86,7 +86,7 @@ pub(super) async fn refresh_image(
         return Some(TaskWarning::ForeignPlatform { image: image.to_owned(), platform });
     }
     let error = error?;
-    warn!(image, error, "cannot get the present build of a tag; the task uses the local image");
+    warn!(image, error, "cannot get the current build of a tag; the task uses the local image");
     Some(TaskWarning::ImageNotRefreshed { image: image.to_owned(), output: Output(error) })
 }
 

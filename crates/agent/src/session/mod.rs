@@ -156,7 +156,7 @@ impl<E: Executor> Sessions<E> {
     async fn announce_stop(&mut self) {
         let Some(mut session) = self.present.send_replace(None) else { return };
         if let Err(status) = session.announce_stop(StopNotice::Daemon).await {
-            warn!(%status, "the managers do not know that this daemon stops in order");
+            warn!(%status, "the managers do not know that this daemon is shutting down");
         }
     }
 
@@ -240,7 +240,7 @@ impl<E: Executor> Sessions<E> {
 
     /// Ends the tasks of a removed node. The managers have replaced them on other nodes.
     async fn removed(&mut self, why: String) -> Infallible {
-        warn!(why, "this node was removed from its cluster: its tasks end");
+        warn!(why, "this node was removed from its cluster: its tasks stop");
         self.state.send_replace(AgentState::Removed { why });
         self.worker.clear().await;
         std::future::pending().await

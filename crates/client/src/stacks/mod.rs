@@ -39,8 +39,8 @@ pub enum StackStep {
 pub enum StackError {
     /// Tasks did not end in time. The networks of a removed stack stay.
     #[error(
-        "tasks have not ended within {seconds} s: {tasks}; check the daemons of their nodes, then \
-         run the command again"
+        "tasks have not stopped within {seconds} s: {tasks}; check the daemons of their nodes, \
+         then run the command again"
     )]
     StillRunning {
         /// How long the command waited.

@@ -48,7 +48,7 @@ pub(super) fn families<'s>(
         family(
             MetricType::COUNTER,
             "swarm_job_skipped_runs_total",
-            "Runs that did not start because the previous run had not ended.",
+            "Runs that did not start because the previous run had not finished.",
             &|service, job| service.spec.is_scheduled().then(|| number(job.skipped)),
         ),
     ];

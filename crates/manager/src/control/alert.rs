@@ -76,7 +76,7 @@ impl Control {
         if self.core.raft.snapshot().is_drill() {
             return Err(Status::failed_precondition("a drill sends no alert"));
         }
-        let message = ["TEST: this address gets the problems of the swarm".to_owned()];
+        let message = ["TEST: this address gets the problems of the cluster".to_owned()];
         let result = webhook::send(&alert, &message, &[]).await;
         record_delivery(&self.core, alert.id, &result).await;
         Ok(v1::TestAlertResponse { error: result.err().unwrap_or_default() })

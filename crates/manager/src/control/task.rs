@@ -104,7 +104,7 @@ impl Control {
             }
             // The reason of a task that was already told to stop cannot change.
             if !task.wanted() && task.status.state.is_terminal() {
-                return refuse("it has ended");
+                return refuse("it has stopped");
             }
         }
         self.order_restart(request, id, force).await?;

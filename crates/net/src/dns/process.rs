@@ -45,7 +45,7 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> io::Result<()> {
     let run_dir = PathBuf::from(arguments.next().ok_or(io::ErrorKind::InvalidInput)?);
     let ended = start(run_dir, arguments.next().is_some_and(|argument| argument == TAKE_OVER));
     if let Err(error) = &ended {
-        log(&format!("the resolver ends: {error}"));
+        log(&format!("the resolver exits: {error}"));
     }
     ended
 }
@@ -199,7 +199,7 @@ pub async fn remove(run_dir: &Path) -> Result<(), NetError> {
         && timeout(EXIT_TIMEOUT, process.readable()).await.is_err()
     {
         let killed = pidfd_send_signal(process.get_ref(), Signal::KILL);
-        killed.map_err(|source| NetError::kernel("end the resolver", source.into()))?;
+        killed.map_err(|source| NetError::kernel("stop the resolver", source.into()))?;
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ pub(super) fn check(options: &BuildOptions) -> Result<(), String> {
         return Err(format!("too many contexts: a build can have {MAX_CONTEXTS}"));
     }
     if options.session_key.is_empty() && !options.local_contexts.is_empty() {
-        return Err("further contexts need a session".into());
+        return Err("additional contexts need a session".into());
     }
     let is_url = |text: &str| URL_PREFIXES.iter().any(|it| text.starts_with(it));
     if !options.context_url.is_empty() && !is_url(&options.context_url) {

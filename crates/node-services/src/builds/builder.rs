@@ -319,7 +319,7 @@ impl Builder {
         };
         let code = exit.map(|it| format!(" with exit code {}", it.code)).unwrap_or_default();
         let cause = last_line.await.map(|it| format!(": {it}")).unwrap_or_default();
-        Status::aborted(format!("the builder has ended{code}{cause}; build again"))
+        Status::aborted(format!("the builder has exited{code}{cause}; build again"))
     }
 
     async fn remove(&self) -> Result<(), Status> {

@@ -316,8 +316,7 @@ async fn relay(mut exec: Exec, lines: &Lines) -> Result<Result<(), String>, Stat
             ExecEvent::Stdout(bytes) | ExecEvent::Stderr(bytes) => bytes,
             ExecEvent::Exit(0) => return Ok(Ok(())),
             ExecEvent::Exit(code) => {
-                let killed =
-                    || Status::aborted(format!("buildctl has ended with exit code {code}"));
+                let killed = || Status::aborted(format!("buildctl has exited with code {code}"));
                 return error.map(Err).ok_or_else(killed);
             }
         };

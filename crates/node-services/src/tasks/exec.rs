@@ -159,7 +159,7 @@ pub(super) async fn drain(detached: Detached) {
         match exec.next().await {
             Ok(ExecEvent::Stdout(_) | ExecEvent::Stderr(_)) => {}
             Ok(ExecEvent::Exit(code)) => {
-                tracing::debug!(?exec, code, "a left command ended");
+                tracing::debug!(?exec, code, "a left command exited");
                 events.ended(code);
                 if let Some(caller) = caller {
                     send(&caller, ResponsePart::Exit(v1::ExecExit { code, why: String::new() }))

@@ -110,7 +110,7 @@ fn families(places: &BTreeMap<TaskLabels, Usage>) -> Vec<MetricFamily> {
         family(
             counter,
             "swarm_task_restarts_total",
-            "Tasks that replaced one that had ended by itself.",
+            "Tasks that replaced one that had exited on its own.",
             &|usage| Some(usage.restarts as f64),
         ),
         family(

@@ -61,7 +61,7 @@ async fn network_of(runtime: &Runtime, task: TaskId) -> Result<File, Status> {
     // A host process could have reused the pid before the file was opened.
     match (network, pid().await?) {
         (Ok(network), second) if second == first => Ok(network),
-        _ => Err(Status::failed_precondition(format!("task {task} has ended"))),
+        _ => Err(Status::failed_precondition(format!("task {task} has stopped"))),
     }
 }
 

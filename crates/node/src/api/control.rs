@@ -45,12 +45,12 @@ pub(super) fn no_manager(state: NodeState) -> Status {
         NodeState::Locked => (RefusalCode::Locked, LOCKED),
         NodeState::Inactive => (
             RefusalCode::NoManager,
-            "this node is not a swarm manager: use `swarm init` or `swarm join` to connect \
-                 it to a swarm and try again",
+            "this node is not a manager: use `swarm init` or `swarm join` to connect \
+                 it to a cluster and try again",
         ),
         NodeState::Worker | NodeState::Manager => (
             RefusalCode::Worker,
-            "this node is not a swarm manager: worker nodes can't be used to view or modify \
+            "this node is not a manager: worker nodes can't be used to view or modify \
                  cluster state; run this command on a manager, or promote this node to one",
         ),
         NodeState::Failed => {

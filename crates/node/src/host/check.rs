@@ -154,7 +154,7 @@ pub(crate) async fn runc_version() -> Result<String, String> {
     let version_output = match timeout(RUNC_TIMEOUT, command.output()).await {
         Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
         Ok(Err(why)) => return Err(format!("runc: {why}")),
-        Err(_) => return Err("runc --version does not end".to_owned()),
+        Err(_) => return Err("runc --version does not exit".to_owned()),
     };
     let version = version_output.lines().next().and_then(|line| line.strip_prefix("runc version "));
     let version = version.filter(|version| numbers(version).is_some());

@@ -24,7 +24,7 @@ pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
         ClusterBackup | History | Standby => false,
         kind => kind.subject() != Subject::Service || !names.contains(&it.object),
     });
-    let text = format!("this swarm is a drill: {LIMITS}");
+    let text = format!("this cluster is a drill: {LIMITS}");
     let drill = fault("cluster/drill".to_owned(), Drill, "cluster", &text);
     warnings.push(Problem { advice: format!("to end it, {ENDING}"), ..drill });
     all.extend(warnings.into_iter().map(|it| Problem { severity: Severity::Warning, ..it }));

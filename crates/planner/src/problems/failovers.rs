@@ -33,11 +33,11 @@ pub(super) fn with_outlook(
         return problem;
     }
     if fails_over_by_itself(view, volume, now) {
-        problem.text.push_str("; it fails over by itself unless the node returns");
+        problem.text.push_str("; it fails over automatically unless the node returns");
         problem.advice.clear();
     } else if let Some(why) = blocker(view, volume, now) {
         let why = why.to_fault().without_output();
-        problem.text = format!("{}; it does not fail over by itself: {why}", problem.text);
+        problem.text = format!("{}; it does not fail over automatically: {why}", problem.text);
     }
     problem
 }
@@ -50,7 +50,7 @@ fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Proble
         &node.volumes.iter().find(|it| volume.old_copy(&it.name, it.mark) == Some(old))?.name;
     let host = node.reference(view.namesakes(node));
     let text = format!(
-        "volume {} has failed over by itself: any writes {} are only in the old copy {copy} on {host}",
+        "volume {} has failed over automatically: any writes {} are only in the old copy {copy} on {host}",
         volume.name(),
         lost.period()
     );
@@ -90,7 +90,7 @@ pub(super) fn ended_lease(view: &Snapshot, service: &Service, now: ClusterTime) 
         node.status.stopped_at.filter(|at| now.since(*at) >= lease)?;
         let host = hostname(node);
         let text = format!(
-            "task {} has ended with its lease, because the daemon of {host} is stopped",
+            "task {} has stopped at the end of its lease, because the daemon of {host} is stopped",
             task.name()
         );
         Some(Problem {

@@ -89,7 +89,7 @@ fn hanging(job: &Service, wall: Timestamp) -> Option<Problem> {
     let started = status.started_at().filter(|started| *started < status.last_missed)?;
     let name = &job.spec.annotations.name;
     let ago = in_words(wall.since(started));
-    let text = format!("job {name} skips runs: the run that started {ago} ago has not ended");
+    let text = format!("job {name} skips runs: the run that started {ago} ago has not finished");
     let advice =
         format!("limit its runs, for example `swarm service update --job-timeout 1h {name}`");
     let hanging = of_job(job, ProblemKind::JobOverdue, &text, advice);

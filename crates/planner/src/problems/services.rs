@@ -296,7 +296,7 @@ fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
         }
         // Its rollback would run the earlier job again, which a restore may have undone.
         _ if service.kind == ServiceKind::OneShot => "fix the job, and deploy it again".to_owned(),
-        _ => format!("go back with `swarm service rollback {name}`, or update the service again"),
+        _ => format!("roll back with `swarm service rollback {name}`, or update the service again"),
     };
     Some(Problem { fault, ..update_warning(service, &text, advice) })
 }
@@ -391,7 +391,7 @@ fn failed_deployment(
              rollback {stack}`"
         )
     } else {
-        format!("go back with `swarm stack rollback {stack}`, or deploy a fix")
+        format!("roll back with `swarm stack rollback {stack}`, or deploy a fix")
     };
     let candidates = failure.map(|it| service_key(&it.service));
     let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);

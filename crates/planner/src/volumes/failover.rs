@@ -245,8 +245,8 @@ pub(crate) fn warnings(
     let lease = users.iter().filter_map(|it| it.task.lease(Some(implied))).max().unwrap_or(implied);
     let when = if view.is_single_host() { "with a second node, " } else { "" };
     all.push(Notice::about(name, |name| format!(
-        "{when}volume {name} fails over by itself, and may then lose {} of writes: its tasks stop \
-         within {} whenever the managers have no quorum or their node's daemon does not run",
+        "{when}volume {name} fails over automatically, and may then lose {} of writes: its tasks \
+         stop within {} whenever the managers have no quorum or their node's daemon does not run",
         format_duration(max_loss),
         format_duration(lease)
     )));

@@ -204,7 +204,7 @@ pub(crate) fn release_warning(
         it.scope == VolumeScope::Single && !it.policy().is_shared && it.copy.has_data()
     })?;
     Some(format!(
-        "service {} cannot roll back by itself once the new image has written to volume {}",
+        "service {} cannot roll back automatically once the new image has written to volume {}",
         spec.annotations.name,
         volume.name()
     ))

@@ -435,7 +435,7 @@ fn failed_and_hanging_runs_are_problems() {
     };
     let failed = "the last run of job backup failed 2 hours ago (3 in a row); the last success was \
                   4 hours ago";
-    let hangs = "job backup skips runs: the run that started 4 hours ago has not ended";
+    let hangs = "job backup skips runs: the run that started 4 hours ago has not finished";
     let hanging = JobStatus { skipped: 1, last_missed: at(3).latest_wall(), ..running };
     for (status, is_scheduled, expected) in [
         (running, true, None),

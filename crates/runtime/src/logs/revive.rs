@@ -35,7 +35,7 @@ impl Runtime {
     pub(crate) fn note_killed_writer(&self, id: &str) {
         let dir = self.log_path(id);
         if was_killed(&dir) {
-            write_note(id, &dir, "output may be lost, and SIGPIPE may have ended the container");
+            write_note(id, &dir, "output may be lost, and SIGPIPE may have killed the container");
             sources::end(&dir);
         }
     }

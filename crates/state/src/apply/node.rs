@@ -49,7 +49,7 @@ impl Txn {
         let node = self.need::<Node>(id)?;
         let demoted = node.role == NodeRole::Manager && role == NodeRole::Worker;
         if demoted && !self.another(id, |node| node.role) {
-            return invalid(format!("node {id} is the last manager of the swarm"));
+            return invalid(format!("node {id} is the last manager of the cluster"));
         }
         let is_new = node.role != role;
         let mut node = Node { role, ..(**node).clone() };

@@ -121,12 +121,12 @@ impl Txn {
         let mut task = Task::clone(self.task(id)?);
         let found = task.status.state;
         if found.is_terminal() {
-            return invalid(format!("task {id} has ended already: {found}"));
+            return invalid(format!("task {id} has already stopped: {found}"));
         }
         match state {
             TaskState::Shutdown if found < TaskState::Assigned => {}
             TaskState::Shutdown => {
-                return invalid(format!("task {id} is {found}: only its node can end it"));
+                return invalid(format!("task {id} is {found}: only its node can stop it"));
             }
             TaskState::Orphaned if self.node_is_gone(&task) => {
                 self.record_orphaned_writer(&task)?
@@ -151,7 +151,7 @@ impl Txn {
     fn remove_task(&mut self, id: TaskId) -> Result<(), Refusal> {
         let task = self.task(id)?;
         if !task.status.state.is_terminal() {
-            return invalid(format!("task {id} is {}: end it first", task.status.state));
+            return invalid(format!("task {id} is {}: stop it first", task.status.state));
         }
         self.drop_task(id)
     }

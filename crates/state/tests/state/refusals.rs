@@ -284,7 +284,7 @@ fn wanted_and_observed_states_only_grow() {
     world.must(desire(task, TaskState::Shutdown));
     refuse(&mut world, desire(task, TaskState::Running), "has the desired state shutdown");
     refuse(&mut world, desire(task, TaskState::Failed), "cannot have the desired state");
-    refuse(&mut world, Change::RemoveTask(task), "end it first");
+    refuse(&mut world, Change::RemoveTask(task), "stop it first");
     let web = world.service("web");
     let unwanted = world.task(web, 1);
     world.must(desire(unwanted, TaskState::Remove));
@@ -311,7 +311,7 @@ fn a_report_needs_the_tasks_node_and_its_present_session() {
 fn managers_end_only_tasks_that_no_agent_will_end() {
     let mut world = World::new();
     let (task, node, session) = world.assigned();
-    refuse(&mut world, end(task, TaskState::Shutdown), "only its node can end it");
+    refuse(&mut world, end(task, TaskState::Shutdown), "only its node can stop it");
     refuse(&mut world, end(task, TaskState::Orphaned), "is not down");
     refuse(&mut world, end(task, TaskState::Failed), "cannot end a task as");
     world.must(Change::NodeDown {
@@ -320,7 +320,7 @@ fn managers_end_only_tasks_that_no_agent_will_end() {
         fault: NodeFault::HeartbeatFailure,
     });
     world.must(end(task, TaskState::Orphaned));
-    refuse(&mut world, end(task, TaskState::Orphaned), "has ended already");
+    refuse(&mut world, end(task, TaskState::Orphaned), "has already stopped");
 }
 
 #[test]

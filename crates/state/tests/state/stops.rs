@@ -42,7 +42,7 @@ fn stopped_node_records_whether_its_containers_run() {
     for (notices, expected) in [
         (&[Daemon][..], "the daemon was stopped; its containers run"),
         (&[Host], "the host shuts down"),
-        (&[Host, Daemon], "the host was shut down, or has left the swarm"),
+        (&[Host, Daemon], "the host was shut down, or has left the cluster"),
     ] {
         let mut world = World::new();
         let node = world.node(NodeRole::Worker);

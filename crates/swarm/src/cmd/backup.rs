@@ -26,7 +26,7 @@ pub(super) const STREAM: &str = "-";
 pub(crate) struct Backup {
     #[command(flatten)]
     key: Key,
-    /// File to create; - writes to standard output [default: save the swarm and its images in the
+    /// File to create; - writes to standard output [default: save the cluster and its images in the
     /// backup repository]
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
@@ -118,8 +118,8 @@ fn new_passphrase(key: &Key, out: &mut Printer) -> anyhow::Result<Sensitive> {
 /// Writes an encrypted backup of the cluster.
 async fn write<W: Write>(out: W, passphrase: &Sensitive, client: &Client) -> anyhow::Result<W> {
     let mut writer = BackupWriter::new(out, passphrase).context("begin the backup")?;
-    let mut state = client.backup().await.context("back up the swarm")?;
-    while let Some(records) = state.next().await.context("back up the swarm")? {
+    let mut state = client.backup().await.context("back up the cluster")?;
+    while let Some(records) = state.next().await.context("back up the cluster")? {
         writer.chunk(records.expose()).context("write the backup")?;
     }
     writer.finish().context("write the backup")

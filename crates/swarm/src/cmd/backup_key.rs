@@ -44,5 +44,5 @@ pub(crate) async fn run(args: BackupKey, client: &Client, out: &mut Printer) -> 
     let written = file.write_all(line().await?.expose()).and_then(|()| file.as_file().sync_all());
     let written = written.and_then(|()| Ok(file.persist_noclobber(&args.file)?));
     written.with_context(|| format!("write {name}"))?;
-    Ok(out.line(format_args!("Wrote the backup key to {name}. Move it off the swarm's hosts."))?)
+    Ok(out.line(format_args!("Wrote the backup key to {name}. Move it off the cluster's hosts."))?)
 }

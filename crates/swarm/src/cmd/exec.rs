@@ -40,7 +40,7 @@ pub(crate) struct Exec {
     /// Give the command all capabilities
     #[arg(long)]
     privileged: bool,
-    /// Keys that end this program and leave the command running
+    /// Keys that exit this program and leave the command running
     #[arg(long, default_value = "ctrl-p,ctrl-q", value_name = "KEYS", value_parser = attached::keys)]
     detach_keys: Keys,
     /// Run in the background

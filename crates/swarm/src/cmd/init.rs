@@ -80,7 +80,7 @@ pub(crate) async fn run(args: Init, client: &Client, out: &mut Printer) -> anyho
         let forced = client
             .force_new(&args.advertise_addr, &args.listen_addr, &args.data_path_addr)
             .await
-            .context("cannot force a new swarm")?;
+            .context("cannot force a new cluster")?;
         return print_result(&forced, out);
     }
     let mut spec = ClusterSpec { autolock: args.autolock, ..ClusterSpec::default() };
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: Init, client: &Client, out: &mut Printer) -> anyho
         address_pools: args.default_addr_pool,
         mask_length: args.default_addr_pool_mask_length,
     };
-    let founded = client.init_with(&new).await.context("cannot create the swarm")?;
+    let founded = client.init_with(&new).await.context("cannot create the cluster")?;
     print_result(&founded, out)?;
     if args.autolock && !out.quiet() {
         out.line(format_args!("\n{}", unlock_key::Command(&founded.unlock_key)))?;
@@ -115,7 +115,7 @@ fn print_result(founded: &Founded, out: &mut Printer) -> anyhow::Result<()> {
     out.line(Command { role: NodeRole::Worker, token: &founded.worker })?;
     let next = "swarm join-token manager";
     out.line(format_args!(
-        "To add a manager to this swarm, run '{next}' and follow the instructions."
+        "To add a manager to this cluster, run '{next}' and follow the instructions."
     ))?;
     Ok(())
 }

@@ -75,7 +75,7 @@ pub(crate) async fn run(args: Join, client: &Client, out: &mut Printer) -> anyho
     if out.quiet() {
         return Ok(out.line(joined.node)?);
     }
-    Ok(out.line(format_args!("This node joined a swarm as a {}.", joined.role.as_str()))?)
+    Ok(out.line(format_args!("This node joined a cluster as a {}.", joined.role.as_str()))?)
 }
 
 fn secret(text: &str) -> Result<Sensitive, std::convert::Infallible> {

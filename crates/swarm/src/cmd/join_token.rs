@@ -13,7 +13,7 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Token {
-    /// Replace the token first; nodes that already joined stay in the swarm
+    /// Replace the token first; nodes that already joined stay in the cluster
     #[arg(long)]
     rotate: bool,
     /// Role of the joining node: worker or manager
@@ -47,7 +47,7 @@ impl fmt::Display for Command<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = self.role.as_str();
         let token = text(&self.token.token);
-        writeln!(f, "To add a {role} to this swarm, run the following command:\n")?;
+        writeln!(f, "To add a {role} to this cluster, run the following command:\n")?;
         writeln!(f, "    swarm join --token {token} {}", self.token.manager)
     }
 }

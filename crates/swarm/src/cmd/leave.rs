@@ -12,7 +12,7 @@ use crate::output::Printer;
 #[derive(clap::Args, Debug)]
 pub(crate) struct Leave {
     /// Leave even if this node is a manager, or has the only copy of a volume. Volumes stay on the
-    /// node; the state of the swarm is lost with its last manager
+    /// node; the state of the cluster is lost with its last manager
     #[arg(long, short)]
     force: bool,
 }
@@ -20,7 +20,7 @@ pub(crate) struct Leave {
 pub(crate) async fn run(args: Leave, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let counted =
         client.leave(if args.force { Leaving::Forced } else { Leaving::WorkerOnly }).await?;
-    out.line("Node left the swarm.")?;
+    out.line("Node left the cluster.")?;
     match counted {
         Some(counted) => bail!(counted),
         None => Ok(()),

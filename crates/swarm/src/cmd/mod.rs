@@ -77,18 +77,18 @@ pub(crate) enum Command {
     #[cfg(feature = "daemon")]
     #[command(add = Calls::Nothing)]
     Daemon(daemon::Daemon),
-    /// Create a swarm; this node becomes its first manager
+    /// Create a cluster; this node becomes its first manager
     #[command(add = Calls::OneNode)]
     Init(With<init::Init, Quiet>),
-    /// Join a swarm
+    /// Join a cluster
     #[command(add = Calls::OneNode)]
     Join(With<join::Join, Quiet>),
     /// Show or replace the join tokens
     JoinToken(With<join_token::Token, Quiet>),
-    /// Leave the swarm
+    /// Leave the cluster
     #[command(add = Calls::OneNode)]
     Leave(leave::Leave),
-    /// Change the settings of the swarm
+    /// Change the settings of the cluster
     Update(update::Update),
     /// Unlock this manager after a restart
     #[command(add = Calls::OneNode)]
@@ -97,23 +97,23 @@ pub(crate) enum Command {
     UnlockKey(With<unlock_key::UnlockKey, Quiet>),
     /// Show or replace the root certificate
     Ca(ca::Ca),
-    /// Save the swarm in its backup repository, or in an encrypted file
+    /// Save the cluster in its backup repository, or in an encrypted file
     Backup(backup::Backup),
-    /// Save or replace the key of the swarm's backups in the repository
+    /// Save or replace the key of the cluster's backups in the repository
     BackupKey(backup_key::BackupKey),
-    /// Create a swarm from a backup, on a new host
+    /// Create a cluster from a backup, on a new host
     #[cfg(feature = "daemon")]
     #[command(add = Calls::ThisHost)]
     Restore(With<restore::Restore, Quiet>),
-    /// Show the state of this node and its swarm
+    /// Show the state of this node and its cluster
     Info(With<info::Info, ObjectFormat>),
     /// Manage nodes
     #[command(subcommand)]
     Node(node::Command),
-    /// Manage users, who call the swarm from other machines
+    /// Manage users, who call the cluster from other machines
     #[command(subcommand)]
     User(user::Command),
-    /// Manage this machine's connections to swarms
+    /// Manage this machine's connections to clusters
     #[command(subcommand, add = Calls::Nothing)]
     Context(context::Command),
     /// Manage images of this node
@@ -172,7 +172,7 @@ pub(crate) enum Command {
     PortForward(port_forward::PortForward),
     /// Show the CPU, memory and network usage of tasks
     Stats(With<stats::Stats, ListFlags>),
-    /// Show events of the swarm as they happen, and past ones
+    /// Show events of the cluster as they happen, and past ones
     Events(With<events::Events, EntryFormat>),
     /// List who changed what, with the old and new values
     History(With<history::History, EntryFormat>),
@@ -182,9 +182,9 @@ pub(crate) enum Command {
     Ui(With<ui::Ui, Quiet>),
     /// Show why each node can or cannot run a task, or what rebalancing or a node's loss would do
     Explain(With<explain::Explain, ListFlags>),
-    /// List the problems of the swarm, check all nodes, and say how to fix each fault
+    /// List the problems of the cluster, check all nodes, and say how to fix each fault
     Doctor(With<doctor::Doctor, EntryFormat>),
-    /// Manage the webhooks that get the problems of the swarm
+    /// Manage the webhooks that get the problems of the cluster
     #[command(subcommand)]
     Alert(alert::Command),
     /// Run a test cluster on this machine

@@ -79,7 +79,7 @@ pub(crate) struct Create {
     /// Give containers no access to anything outside the network
     #[arg(long)]
     internal: bool,
-    /// Make this the network of the routing mesh; the present one must be removed first
+    /// Make this the network of the routing mesh; the current one must be removed first
     #[arg(long)]
     ingress: bool,
     /// Label of the network

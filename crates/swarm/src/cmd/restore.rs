@@ -33,8 +33,9 @@ use crate::cmd::join_token::Command;
 use crate::flags::{choices, grammar};
 use crate::output::{Exit, Printer};
 
-const IN_A_SWARM: &str = "this node is already part of a swarm: restore on another host, or first run `swarm leave`, \
-     or on a manager `swarm leave --force`; a swarm's state is erased when its last manager leaves";
+const IN_A_SWARM: &str = "this node is already part of a cluster: restore on another host, or first run `swarm leave`, \
+     or on a manager `swarm leave --force`; a cluster's state is erased when its last manager \
+     leaves";
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
@@ -74,7 +75,7 @@ pub(crate) struct Restore {
 
 #[derive(clap::Args, Debug)]
 struct RepositoryFlags {
-    /// Restore the swarm and its volumes from this backup repository
+    /// Restore the cluster and its volumes from this backup repository
     #[arg(
         long = "backup-repository",
         value_name = "ADDRESS",
@@ -85,7 +86,7 @@ struct RepositoryFlags {
     /// File with the content of the backup secret
     #[arg(long, value_name = "FILE", requires = "repository", help_heading = "Repository")]
     env_file: Option<PathBuf>,
-    /// Snapshot of the swarm to restore [default: the newest]
+    /// Snapshot of the cluster to restore [default: the newest]
     #[arg(long, value_name = "ID", requires = "repository", help_heading = "Repository")]
     snapshot: Option<String>,
     /// Restore no volumes, because their nodes still exist
@@ -187,7 +188,7 @@ async fn from_repository(
         }
         None => {
             let name = describe(&snapshot);
-            out.note(format_args!("Restoring the swarm from {name}."));
+            out.note(format_args!("Restoring the cluster from {name}."));
             let mut backup = unlock(args, source.download(id).await?, &name, out)?;
             // Images come first: a task without its image would use up its attempts.
             let images = images::load(root, id, &newest, client, out).await;
@@ -202,7 +203,9 @@ async fn from_repository(
         match volumes::restore(root, &newest, &point, wait, client, out).await {
             Ok(()) => {}
             Err(error) if error.is::<Exit>() => return Err(error),
-            Err(error) => failed.push(error.context("the swarm is restored, but not all volumes")),
+            Err(error) => {
+                failed.push(error.context("the cluster is restored, but not all volumes"))
+            }
         }
     }
     finish(args, failed, client, out).await
@@ -238,7 +241,7 @@ async fn restore_state(
         availability: args.availability,
         is_drill: args.drill,
     };
-    let founded = client.restore(&settings, next).await.context("cannot restore the swarm")?;
+    let founded = client.restore(&settings, next).await.context("cannot restore the cluster")?;
     let node = founded.node;
     // After a failed start, the daemon continues with the state of that attempt.
     let point = client.cluster().await?.restored;
@@ -260,7 +263,7 @@ fn resume(point: RestorePoint, backup: &str, out: &mut Printer) -> anyhow::Resul
     if out.quiet() {
         out.line(point.node)?
     } else {
-        out.line("Continuing the restore of this swarm. All changes since then stay.")?
+        out.line("Continuing the restore of this cluster. All changes since then stay.")?
     }
     Ok(point)
 }
@@ -278,7 +281,7 @@ async fn finish(
     }
     let with_volumes = args.from.repository.is_some() && !args.from.no_volumes;
     if args.drill && !with_volumes {
-        let here = client.info().await?.node.context("this node has left the swarm")?;
+        let here = client.info().await?.node.context("this node has left the cluster")?;
         volumes::wait_for_nodes(here, Duration::ZERO, client).await?;
         placement::prepare(client, out).await?;
     }
@@ -318,13 +321,14 @@ async fn settle_ownership(
     let only_reads = faults.any(|it: ClusterBackupFault| it.needs_take_over());
     match (status.is_some(), args.take_over) {
         (true, true) => super::update::backup::take_over(client, out).await.context(
-            "the swarm is restored, but saves no backups until you run `swarm update --take-over`",
+            "the cluster is restored, but saves no backups until you run \
+             `swarm update --take-over`",
         )?,
         (true, false) if only_reads => out.warn(
-            "this swarm only reads the backup repository, and saves no backups; if the former swarm \
+            "this cluster only reads the backup repository, and saves no backups; if the former swarm \
              is gone, run `swarm update --take-over`",
         ),
-        (false, true) => out.warn("--take-over has no effect: the swarm has no backup repository"),
+        (false, true) => out.warn("--take-over has no effect: the cluster has no backup repository"),
         (_, false) => {}
     }
     Ok(())

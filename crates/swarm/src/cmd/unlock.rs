@@ -15,8 +15,8 @@ pub(crate) struct Unlock {}
 pub(crate) async fn run(_: Unlock, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     match client.info().await?.state {
         LocalState::Locked => {}
-        LocalState::Inactive => anyhow::bail!("this node is not part of a swarm"),
-        _ => anyhow::bail!("swarm is not locked"),
+        LocalState::Inactive => anyhow::bail!("this node is not part of a cluster"),
+        _ => anyhow::bail!("this node is not locked"),
     }
     let key = if std::io::stdin().is_terminal() {
         prompt::ask("Enter unlock key: ", out)?

@@ -42,7 +42,7 @@ pub(crate) struct Command<'a>(pub(crate) &'a Sensitive);
 
 impl fmt::Display for Command<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "To unlock a swarm manager after it restarts, run the `swarm unlock`")?;
+        writeln!(f, "To unlock a manager after it restarts, run the `swarm unlock`")?;
         writeln!(f, "command and provide the following key:\n")?;
         writeln!(f, "    {}\n", text(self.0))?;
         writeln!(f, "Remember to store this key in a password manager, since without it you")?;

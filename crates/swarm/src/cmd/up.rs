@@ -124,8 +124,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         if args.plan.dry_run {
             return plan::dry_run_without_swarm(&stack, &builds, out);
         }
-        let created = client.init("").await.context("cannot create the swarm")?;
-        out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
+        let created = client.init("").await.context("cannot create the cluster")?;
+        out.note(format_args!("Created a cluster: this node ({}) is its manager.", created.node));
     }
     let here = client.info().await?.node.filter(|_| !client.is_remote());
     if client.is_remote() {

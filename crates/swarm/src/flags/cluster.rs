@@ -10,7 +10,7 @@ use super::grammar;
 /// Settings of the cluster. A missing flag leaves its setting unchanged.
 #[derive(clap::Args, Debug, Default, PartialEq)]
 pub(crate) struct ClusterFlags {
-    /// Number of ended tasks to keep per slot; a negative number keeps all
+    /// Number of stopped tasks to keep per slot; a negative number keeps all
     #[arg(long, value_name = "INT", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
     /// Interval at which nodes report to the managers

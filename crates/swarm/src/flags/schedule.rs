@@ -17,8 +17,8 @@ pub(crate) struct ScheduleFlags {
     /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
     schedule_timezone: Option<String>,
-    /// What to do if a run is due before the previous one has ended: skip, queue, replace [default:
-    /// skip]
+    /// What to do if a run is due before the previous one has finished: skip, queue, replace
+    /// [default: skip]
     #[arg(long, value_name = "ACTION")]
     schedule_overlap: Option<String>,
     /// Stop a run of the job after this time, including all attempts; 0 removes the limit

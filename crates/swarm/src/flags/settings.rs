@@ -127,7 +127,7 @@ struct Resources {
 
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 struct Restart {
-    /// When to replace a task that has ended: none, on-failure, any [default: any]
+    /// When to replace a task that has exited: none, on-failure, any [default: any]
     #[arg(
         long,
         value_name = "CONDITION",

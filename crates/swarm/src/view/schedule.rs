@@ -31,13 +31,13 @@ pub(crate) fn lines(service: &Service, now: Timestamp) -> Vec<String> {
     lines.extend(timeout.map(|timeout| format!("Job Timeout:\t{timeout}")));
     lines.extend(last_run(service, now).map(|last| format!("Last Run:\t{last}")));
     let started = job.started_at().filter(|_| job.outcome().is_none());
-    lines.extend(started.map(|at| format!("Present Run:\tstarted {}", ago(at, now))));
+    lines.extend(started.map(|at| format!("Current Run:\tstarted {}", ago(at, now))));
     let Some(schedule) = service.spec.schedule() else { return lines };
     let line = service.spec.annotations.fields.schedule.as_ref().map_or("", |it| &it.line);
     lines.push(format!("Schedule:\t{line}"));
     lines.extend(next_run(service, now).map(|next| format!(" Next Run:\t{next}")));
     if job.queued {
-        lines.push(" Waiting:\ta run, until the last one has ended".to_owned());
+        lines.push(" Waiting:\ta run, until the last one has finished".to_owned());
     }
     if job.skipped + job.missed > 0 {
         let last = Some(job.last_missed).filter(|at| *at != Timestamp::default());
@@ -84,7 +84,7 @@ mod tests {
 
         let expected = [
             "Last Run:\ttimed out 3 hours ago (2 in a row)",
-            "Present Run:\tstarted 2 hours ago",
+            "Current Run:\tstarted 2 hours ago",
             "Schedule:\t0 3 * * *",
             " Next Run:\t1970-01-01 03:00 UTC",
             " Missed Runs:\t2 while the last one was running, 0 without a leader; the last at \

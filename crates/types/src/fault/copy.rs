@@ -49,11 +49,11 @@ faults! {
         /// Volumes of the node are in a pool whose file or disk is gone.
         PoolMissing "pool_missing" { path: String }
             => format!("the pool {path} is missing"),
-            format!("put it back, and the daemon mounts it by itself; {GIVE_UP_POOL}");
+            format!("put it back, and the daemon mounts it automatically; {GIVE_UP_POOL}");
         /// The node cannot mount its pool, or btrfs has made the pool read-only after an error.
         PoolDamaged "pool_damaged" { path: String, output: Output }
             => format!("the pool {path} is damaged"),
-            format!("put an intact one back, and the daemon mounts it by itself; {GIVE_UP_POOL}, and delete the damaged file");
+            format!("put an intact one back, and the daemon mounts it automatically; {GIVE_UP_POOL}, and delete the damaged file");
         /// The pool has too little free space, and cannot grow. Both amounts are in bytes.
         PoolFull "pool_full" { needed: u64, free: u64 }
             => format!("the pool is full: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20),

@@ -14,7 +14,7 @@ faults! {
         /// The daemon announced its stop. Its containers keep running, except those with a lease.
         DaemonStopped "daemon_stopped" { has_leases: bool }
             => if *has_leases {
-                "the daemon was stopped; tasks with a lease end, others run"
+                "the daemon was stopped; tasks with a lease stop, others run"
             } else {
                 "the daemon was stopped; its containers run"
             };
@@ -24,7 +24,7 @@ faults! {
         /// The host announced its shutdown, and its tasks are leaving.
         HostStopping "host_stopping" => "the host shuts down";
         /// The host has finished an announced shutdown, or has left the cluster.
-        HostStopped "host_stopped" => "the host was shut down, or has left the swarm";
+        HostStopped "host_stopped" => "the host was shut down, or has left the cluster";
         /// Another node reported the same host name first.
         HostnameTaken "hostname_taken" { hostname: String }
             => format!(

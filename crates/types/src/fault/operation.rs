@@ -108,7 +108,7 @@ faults! {
             => format!("{BUDGET_EXCEEDED}: {budget}");
         /// A task that mounts the volume didn't stop in time.
         StopTimedOut "writer_not_stopped" { task: String, limit: Duration }
-            => format!("task {task} has not ended within {} s", limit.as_secs());
+            => format!("task {task} has not stopped within {} s", limit.as_secs());
         /// The target node doesn't report the copy that the operation made.
         CopyMissing "new_copy_missing" { node: String, copy: String }
             => format!("node {node} does not have the copy {copy}");
@@ -189,7 +189,7 @@ faults! {
             );
         /// The command of `swarm.backup.before` exited with an error.
         HookFailed "backup_hook_failed" { volume: String, exit_code: u32, output: Output }
-            => format!("the command before the backup of volume {volume} ended with exit code {exit_code}");
+            => format!("the command before the backup of volume {volume} exited with code {exit_code}");
         /// The command of `swarm.backup.before` didn't exit in time.
         HookTimedOut "backup_hook_timed_out" { volume: String, limit: Duration, output: Output }
             => format!(

@@ -27,7 +27,7 @@ faults! {
             => format!("a task failed {}", times(*count));
         /// The tasks of a server exit with code 0. `reason` says why the service is a server.
         TasksExited "tasks_exited" { count: u64, reason: String }
-            => format!("a task ended {}: exit code 0, but the service must keep running because {reason}", times(*count)),
+            => format!("a task exited {}: exit code 0, but the service must keep running because {reason}", times(*count)),
             "fix its command, or make it a job if it is meant to exit";
         /// A drain or an outage has stopped a task that the restart policy doesn't replace.
         TaskNotRestarted "task_not_restarted" { cause: Option<Box<TaskFault>> }

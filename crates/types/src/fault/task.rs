@@ -138,7 +138,7 @@ faults! {
         /// explicit request.
         OlderImage "older_image" { volume: String, service: String, image: String, newer: String }
             => format!(
-                "an older image does not start by itself: volume {volume} may have changed since {} ran",
+                "an older image does not start automatically: volume {volume} may have changed since {} ran",
                 distinctive(image)
             ),
             format!(

@@ -115,7 +115,9 @@ pub(super) async fn run(client: &Client, id: &str) -> Result<Question, Refusal> 
         _ => return Err(Refusal::conflict(format!("{name} is not a job: restart it instead."))),
     };
     if client.is_job_running(&row.service).await? {
-        return Err(Refusal::conflict(format!("Job {name} is running: wait until it has ended.")));
+        return Err(Refusal::conflict(format!(
+            "Job {name} is running: wait until it has finished."
+        )));
     }
     let mut effects = vec![format!("{count} of {} will run now.", image::familiar(spec.image()))];
     if spec.is_scheduled() {

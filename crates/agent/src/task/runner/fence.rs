@@ -71,7 +71,7 @@ impl<E: Executor> Runner<E> {
     /// Call it only when the task has no process.
     pub(super) fn end_lease(&self) {
         if let Err(error) = self.lease.watch(self.task, None) {
-            warn!(task = %self.task, %error, "cannot remove the lease of a task that has ended");
+            warn!(task = %self.task, %error, "cannot remove the lease of a task that has stopped");
         }
     }
 }

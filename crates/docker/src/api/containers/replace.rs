@@ -60,7 +60,7 @@ async fn kill_task(api: &Api, task: &Task) -> Result<(), ApiError> {
     if has_ended(api, task, STOP_MARGIN).await {
         return Ok(());
     }
-    let text = format!("container {} has not ended after SIGKILL: check its node", task.name());
+    let text = format!("container {} has not exited after SIGKILL: check its node", task.name());
     Err(ApiError::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, text))
 }
 

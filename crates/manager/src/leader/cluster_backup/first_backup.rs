@@ -83,7 +83,7 @@ pub(crate) fn confirm(
     {
         let mut backups = volumes().filter_map(|it| running_backup(it));
         if backups.all(|it| now.since(it.started_at) < IMAGES_DEADLINE) {
-            return Err(Status::unavailable("the backup of the images has not ended"));
+            return Err(Status::unavailable("the backup of the images has not finished"));
         }
         result.warnings.push(OperationWarning::ImageNotSavedYet);
     }

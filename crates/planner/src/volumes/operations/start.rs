@@ -347,7 +347,7 @@ pub(super) fn check<'v>(
     if kind == Import || kind == Restore && request.with_group {
         warnings.extend(others.iter().map(|other| {
             format!(
-                "volume {} shares services with {name}, and keeps its present data",
+                "volume {} shares services with {name}, and keeps its current data",
                 other.name()
             )
         }));

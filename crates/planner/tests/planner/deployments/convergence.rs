@@ -131,7 +131,7 @@ fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
     let one = ServiceMode::Replicated { replicas: 1 };
     for (mode, image, condition, delay, state, failure) in [
         (one, "crash", Any, 1, Failed, "a task failed 10 times"),
-        (one, "ends", Any, 1, Failed, "a task ended 10 times: exit code 0"),
+        (one, "ends", Any, 1, Failed, "a task exited 10 times: exit code 0"),
         (one, "crash", None, 1, Failed, "a task failed once"),
         (one, "ends", None, 1, Converged, ""),
         (one, "ends", Any, 3600, Converged, ""),

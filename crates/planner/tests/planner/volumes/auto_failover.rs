@@ -280,7 +280,7 @@ fn stopped_daemon_is_a_fault_of_the_service_after_the_lease() {
     rig.world.stop(rig.nodes[0], StopNotice::Daemon);
     for expected in [None, Some(Severity::Fault)] {
         rig.wait(20 * SECOND);
-        let ended = rig.world.problems().into_iter().find(|it| it.text.contains("with its lease"));
+        let ended = rig.world.problems().into_iter().find(|it| it.text.contains("of its lease"));
         assert_eq!(ended.map(|it| it.severity), expected);
     }
 }

@@ -197,7 +197,7 @@ fn move_awaits_a_running_job_for_ten_minutes_and_the_grace_period() {
         rig.finish();
 
         assert_eq!(rig.nodes_of(db), [expected]);
-        assert_eq!(rig.error("pg", Move).contains("has not ended within 610 s"), !has_ended);
+        assert_eq!(rig.error("pg", Move).contains("has not stopped within 610 s"), !has_ended);
     }
 }
 

@@ -73,7 +73,7 @@ fn labels_on_one_host_cause_a_warning_and_no_lease() {
     let (rig, db, warnings) = single_host();
 
     assert_has(&warnings, WARNING);
-    assert_has(&warnings, "with a second node, volume pg fails over by itself");
+    assert_has(&warnings, "with a second node, volume pg fails over automatically");
     assert!(!warnings.contains("three managers"), "{warnings}");
     assert_has(&advice(&rig), "swarm node add");
     assert_eq!(leases(&rig, db), (None, None));

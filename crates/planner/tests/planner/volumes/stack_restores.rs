@@ -99,7 +99,7 @@ fn failure_keeps_all_data_and_starts_the_services_again() {
         ("does not have the copy", |rig| {
             rig.edit_disk(1, |it| it.retain(|name, _| name == "files"))
         }),
-        ("has not ended", |rig| rig.world.pass(HOUR)),
+        ("has not stopped", |rig| rig.world.pass(HOUR)),
         ("n1 is down", |rig| {
             rig.world.down(rig.nodes[1]);
             rig.world.settle();

@@ -198,7 +198,7 @@ fn restore_of_a_group_leaves_out_a_volume_that_has_only_dumps() {
     assert_eq!((rig.kind("pg"), rig.kind("wal")), (Some(Restore), None));
     assert_has(
         &warnings.concat(),
-        "volume wal shares services with pg, and keeps its present data",
+        "volume wal shares services with pg, and keeps its current data",
     );
 }
 

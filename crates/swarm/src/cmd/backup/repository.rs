@@ -19,7 +19,7 @@ pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<(
     if let Some(failure) = backup.failure {
         anyhow::bail!(Fault::from(failure).with_advice());
     }
-    out.line(format_args!("Saved the swarm as snapshot {:.8}.", backup.snapshot))?;
+    out.line(format_args!("Saved the cluster as snapshot {:.8}.", backup.snapshot))?;
     wait_for_images(client, out).await;
     Ok(())
 }

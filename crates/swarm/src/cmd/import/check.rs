@@ -74,7 +74,7 @@ pub(super) fn load(
         let path = dir.join(file.file_name());
         if !script::deploys(&text, file) {
             out.warn(format_args!(
-                "stack {} stays on the old swarm: {SCRIPT} does not deploy it",
+                "stack {} stays on the old cluster: {SCRIPT} does not deploy it",
                 file.stack
             ));
             continue;
@@ -101,7 +101,7 @@ pub(super) fn specs(stack: &Stack) -> Vec<&ServiceSpec> {
 }
 
 fn refusal(stack: &str) -> String {
-    format!("cannot deploy stack {stack}, so no service was stopped on the old swarm")
+    format!("cannot deploy stack {stack}, so no service was stopped on the old cluster")
 }
 
 /// Makes a dry run of a deploy.

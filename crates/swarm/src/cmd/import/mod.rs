@@ -74,7 +74,7 @@ pub(crate) async fn run(
     for (old, new) in &args.nodes {
         anyhow::ensure!(
             answers.replace_node(old, new),
-            "--node {old}={new}: the old swarm has no node {old}"
+            "--node {old}={new}: the old cluster has no node {old}"
         );
     }
     let found = Found::read(&answers);
@@ -131,7 +131,7 @@ pub(crate) async fn run(
         let lacks_volumes = check::lacks_volumes(&needed, &copied, &target.nodes, out);
         anyhow::ensure!(
             !(lacks_volumes && args.apply),
-            "services would start on empty volumes, so no service was stopped on the old swarm: \
+            "services would start on empty volumes, so no service was stopped on the old cluster: \
              see above"
         );
         let deploy = match (args.apply, target.nodes.iter().any(|it| found.shares_host(it))) {
@@ -166,7 +166,7 @@ pub(crate) async fn run(
     anyhow::ensure!(
         applied.success(),
         "not everything was deployed: correct the files, then run `sh {}`; to restart a stopped \
-         service on the old swarm, run `docker service rollback NAME`",
+         service on the old cluster, run `docker service rollback NAME`",
         script.display()
     );
     Ok(())
@@ -234,7 +234,7 @@ fn agreed(args: &Import, what: &str, out: &mut Printer) -> anyhow::Result<()> {
         return Ok(());
     }
     let yes = prompt::agreed(format_args!("{what}Continue? [y/N] "), out).context(
-        "this changes the other swarm, and there is no terminal to confirm: pass --yes",
+        "this changes the other cluster, and there is no terminal to confirm: pass --yes",
     )?;
     anyhow::ensure!(yes, "cancelled; the files are written");
     Ok(())

@@ -14,6 +14,6 @@ pub(crate) struct Lead {
 pub(crate) async fn run(args: Lead, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let node = client.node(&args.node, Consistency::Linearizable).await?.value;
     client.transfer_leadership(node.id).await?;
-    out.line(format!("Node {} is the leader of the swarm.", args.node))?;
+    out.line(format!("Node {} is the leader of the cluster.", args.node))?;
     Ok(())
 }

@@ -36,7 +36,7 @@ async fn change(name: &str, role: NodeRole, client: &Client) -> anyhow::Result<S
     }
     edits::node(name, client, |spec| Ok(NodeSpec { role, ..spec.clone() })).await?;
     Ok(match role {
-        NodeRole::Manager => format!("Node {name} promoted to a manager in the swarm."),
-        NodeRole::Worker => format!("Manager {name} demoted in the swarm."),
+        NodeRole::Manager => format!("Node {name} promoted to a manager in the cluster."),
+        NodeRole::Worker => format!("Manager {name} demoted in the cluster."),
     })
 }

@@ -23,6 +23,6 @@ pub(super) async fn report(client: &Client, out: &mut Printer) -> anyhow::Result
     for skipped in problems.iter().filter(|it| it.kind == ProblemKind::SkippedInDrill) {
         out.warn(&skipped.text);
     }
-    out.note(format_args!("This swarm is a drill: {LIMITS}.\nTo end it, {ENDING}."));
+    out.note(format_args!("This cluster is a drill: {LIMITS}.\nTo end it, {ENDING}."));
     Ok(())
 }

@@ -44,7 +44,7 @@ impl Source {
     ) -> anyhow::Result<(Snapshot, Snapshot)> {
         let snapshots = self.root.cluster().snapshots().await?;
         if snapshots.is_empty() {
-            bail!("no backup of a swarm in {}: check the address", self.address);
+            bail!("no backup of a cluster in {}: check the address", self.address);
         }
         let Ok(snapshot) = select(&snapshots, wanted) else {
             let newest = snapshots.iter().rev().take(MAX_LISTED).map(describe);
@@ -65,7 +65,7 @@ impl Source {
     /// Gives the restored swarm this env file, because the keys of the storage may have been replaced.
     pub(super) async fn store_secret(&self, client: &Client) -> anyhow::Result<()> {
         let stored = client.cluster().await?.spec.backup;
-        let stored = stored.context("the restored swarm has no backup repository")?;
+        let stored = stored.context("the restored cluster has no backup repository")?;
         let secret = client.payload::<Secret>(&stored.secret).await?;
         let spec = SecretSpec { data: self.env_file.clone(), ..secret.spec.clone() };
         client.roll_out(&secret, &spec).await?;

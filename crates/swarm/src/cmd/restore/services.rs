@@ -54,7 +54,7 @@ pub(super) async fn wait(client: &Client, out: &mut Printer) -> anyhow::Result<(
         return Ok(());
     }
     bail!(
-        "the swarm is restored, but not all services run; `swarm doctor` says what to do:\n  {}",
+        "the cluster is restored, but not all services run; `swarm doctor` says what to do:\n  {}",
         late.join("\n  ")
     )
 }

@@ -135,7 +135,7 @@ async fn restore_one(
             Some((running, ended)) if running.id == ended.id && ended.fault.is_none() => {
                 out.note(format_args!("Volume {name} restored."));
             }
-            _ => out.note(format_args!("Volume {name} keeps its present data.")),
+            _ => out.note(format_args!("Volume {name} keeps its current data.")),
         }
         return Ok(());
     }
@@ -166,7 +166,7 @@ async fn restore_one(
     out.note(format_args!("Volume {name} restored."));
     if listed.is_none() {
         out.warn(format_args!(
-            "volume {name} is newer than the swarm's backup, so no service mounts it; deploy its \
+            "volume {name} is newer than the cluster's backup, so no service mounts it; deploy its \
              services again"
         ));
     }

@@ -65,7 +65,7 @@ pub(super) async fn run(args: Logs, client: &Client, out: &mut Printer) -> anyho
     if args.follow {
         let new = AccessLogRequest { stack, follow: true, since_ns: Some(now.0), until_ns: None };
         read(new, client, out, print).await?;
-        anyhow::bail!("the tasks of the proxy have ended: run the command again");
+        anyhow::bail!("the tasks of the proxy have stopped: run the command again");
     }
     anyhow::ensure!(is_complete, "the access log is incomplete");
     Ok(())

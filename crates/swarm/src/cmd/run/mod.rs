@@ -44,14 +44,14 @@ pub(crate) struct Run {
     /// Give the container a terminal
     #[arg(long, short)]
     tty: bool,
-    /// Remove the container when it has ended; --like always does
+    /// Remove the container when it has exited; --like always does
     #[arg(long)]
     rm: bool,
     /// Run a command as this service would, on any node: with its image, networks, secrets, configs, mounts and
     /// environment, but without its ports
     #[arg(long, value_name = "SERVICE", conflicts_with = "detach_keys", conflicts_with_all = of_container())]
     like: Option<String>,
-    /// Keys that end this program and leave the container running
+    /// Keys that exit this program and leave the container running
     #[arg(long, default_value = "ctrl-p,ctrl-q", value_name = "KEYS", value_parser = attached::keys)]
     detach_keys: Keys,
     #[command(flatten)]

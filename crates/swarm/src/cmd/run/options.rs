@@ -83,7 +83,7 @@ pub(super) struct ContainerOptions {
     /// Network of the container: bridge, host, none, container:NAME, or one of `swarm network ls`
     #[arg(long)]
     pub(super) network: Option<String>,
-    /// Further name of the container on its network
+    /// Additional name of the container on its network
     #[arg(long, value_name = "NAME")]
     pub(super) network_alias: Vec<String>,
     /// Add an entry to /etc/hosts

@@ -26,7 +26,7 @@ pub(crate) enum Command {
     /// List the services
     #[command(visible_alias = "list")]
     Ls(With<ls::Ls, ListFlags>),
-    /// List the tasks of services, including those that have ended
+    /// List the tasks of services, including those that have stopped
     Ps(With<ps::Ps, ListFlags>),
     /// Show details of services
     Inspect(With<inspect::Inspect, ObjectFormat>),

@@ -29,7 +29,7 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
         );
         anyhow::ensure!(
             !client.is_job_running(service).await?,
-            "job {name} is running: wait until it has ended, or replace the run with `swarm service \
+            "job {name} is running: wait until it has finished, or replace the run with `swarm service \
              update --force {name}`"
         );
         let mut spec = service.spec.clone();

@@ -66,7 +66,7 @@ pub(crate) enum Command {
     /// List the stacks
     #[command(visible_alias = "list")]
     Ls(With<ls::Ls, ListFlags>),
-    /// List the tasks of a stack, including those that have ended
+    /// List the tasks of a stack, including those that have stopped
     Ps(With<ps::Ps, ListFlags>),
     /// List the services of a stack
     Services(With<services::Services, ListFlags>),

@@ -10,7 +10,7 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Rm {
-    /// Return before the tasks have ended. Networks that they still use are not removed
+    /// Return before the tasks have stopped. Networks that they still use are not removed
     #[arg(long, short, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, action = clap::ArgAction::Set)]
     detach: bool,
     #[command(flatten)]

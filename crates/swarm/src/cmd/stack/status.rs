@@ -43,7 +43,7 @@ static KIND: ListKind = ListKind {
                   swarm stack status --wait shop\n  swarm stack status --all shop"
 )]
 pub(crate) struct Status {
-    /// Follow the deployment until it has ended
+    /// Follow the deployment until it has finished
     #[arg(long, conflicts_with = "stale")]
     wait: bool,
     /// List all revisions in the history, the newest first

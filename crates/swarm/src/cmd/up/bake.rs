@@ -161,7 +161,7 @@ async fn within<T>(
     deadline: Duration,
     docker: impl Future<Output = std::io::Result<T>>,
 ) -> anyhow::Result<T> {
-    let late = || format!("docker has not ended within {}", format_duration(deadline));
+    let late = || format!("docker has not finished within {}", format_duration(deadline));
     timeout(deadline, docker).await.with_context(late)?.context("run docker")
 }
 

@@ -93,7 +93,7 @@ pub(super) fn dry_run_without_swarm(
         ("builds", builds.iter().map(|it| it.service.clone()).collect()),
         ("creates", services.collect()),
     ];
-    let lines = stack::summary(&stack.name, "a new swarm (this host)", effects);
+    let lines = stack::summary(&stack.name, "a new cluster (this host)", effects);
     lines.iter().try_for_each(|line| out.line(line))?;
     stack::dry_run_result(true)
 }

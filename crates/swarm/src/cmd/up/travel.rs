@@ -90,7 +90,7 @@ pub(super) async fn apply(
     let local_files =
         [&project.files[..], &[project.folder.join(".env").display().to_string()]].concat();
     for (source, reason) in packer.replace_binds(stack) {
-        let cause = format!("cannot travel with the release, because {reason}");
+        let cause = format!("cannot be bundled with the release, because {reason}");
         binds::check(client, iter::once(source.as_str()), &local_files)
             .map_err(|refusal| anyhow::anyhow!("{refusal}. The path {cause}"))?;
         match reason {
@@ -117,7 +117,7 @@ fn bundled_note(path: &str, packed: &Packed) -> String {
         )
     } else {
         format!(
-            "{path} travels with the release: an edit now takes a `swarm up`. The label \
+            "{path} is bundled with the release: an edit now takes a `swarm up`. The label \
              {LIVE_LABEL}=true keeps it a live bind mount."
         )
     }

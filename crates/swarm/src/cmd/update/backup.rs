@@ -15,13 +15,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Args, Debug)]
 pub(super) struct BackupFlags {
-    /// Address for the backups of the swarm and its volumes, as restic takes it; "" turns backups off
+    /// Address for the backups of the cluster and its volumes, as restic takes it; "" turns backups off
     #[arg(long, value_name = "ADDRESS")]
     backup_repository: Option<String>,
     /// Secret with the password of the repository and the keys of the storage, as lines KEY=VALUE
     #[arg(long, value_name = "SECRET")]
     backup_secret: Option<String>,
-    /// Make this swarm the owner of its backup repository; the former owner stops saving there
+    /// Make this cluster the owner of its backup repository; the former owner stops saving there
     #[arg(long)]
     pub(super) take_over: bool,
 }
@@ -54,7 +54,7 @@ impl BackupFlags {
 /// Makes the swarm the owner of its backup repository.
 pub(crate) async fn take_over(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     client.take_over_repository().await.context("cannot take the backup repository over")?;
-    out.note("This swarm now owns the backup repository. No other swarm can save there.");
+    out.note("This cluster now owns the backup repository. No other cluster can save there.");
     Ok(())
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn report_setup(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    out.line("\nA restore needs three things. Keep them outside the swarm:\n")?;
+    out.line("\nA restore needs three things. Keep them outside the cluster:\n")?;
     out.line(format_args!("    the address     {}", config.repository))?;
     out.line(format_args!("    the env file    the content of secret {}", config.secret))?;
     out.line("    the backup key  save it now: swarm backup-key backup.key\n")?;
@@ -72,7 +72,7 @@ pub(super) async fn report_setup(
     let snapshot =
         saved.context("the first backup has not finished: `swarm info` shows its result")?;
     let snapshot = snapshot.context("the settings are stored, but no backup was saved")?;
-    out.line(format_args!("Saved the swarm as snapshot {snapshot:.8}."))?;
+    out.line(format_args!("Saved the cluster as snapshot {snapshot:.8}."))?;
     crate::cmd::backup::repository::wait_for_images(client, out).await;
     Ok(())
 }

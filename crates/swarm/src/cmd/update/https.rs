@@ -20,7 +20,7 @@ pub(super) struct HttpsFlags {
     /// PEM file with the root certificate of a private ACME server; "" means the roots of the host
     #[arg(long, value_name = "FILE")]
     acme_ca: Option<String>,
-    /// Order certificates without checking first that the host name leads to this swarm
+    /// Order certificates without checking first that the host name leads to this cluster
     #[arg(
         long,
         value_name = "BOOL",

@@ -60,7 +60,7 @@ pub(crate) struct Import {
     /// Node that gets the copy; `self` is this one [default: the volume's node]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Go on although a task on a node that is down may still write to the old copy
+    /// Continue although a task on a node that is down may still write to the old copy
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]

@@ -16,7 +16,7 @@ use crate::view::volumes::ClusterVolumes;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Backups from before a reset, an import or a removal never expire by themselves.
+    after_help = "Backups from before a reset, an import or a removal never expire automatically.
 Only admins can delete history and backups. `swarm volume rm --purge` deletes a volume with all its history.
 
 Examples:

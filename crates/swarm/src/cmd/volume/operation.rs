@@ -73,7 +73,7 @@ Examples:
   swarm volume failover --force pg"
 )]
 pub(crate) struct Failover {
-    /// Go on although a task on a node that is down may still write to the old copy
+    /// Continue although a task on a node that is down may still write to the old copy
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]

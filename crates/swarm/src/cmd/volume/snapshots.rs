@@ -70,7 +70,7 @@ pub(crate) struct Restore {
     /// Leave the other volumes of its services as they are
     #[arg(long, conflicts_with = "new_volume")]
     only: bool,
-    /// Go on although a task on a node that is down may still write to the old copy
+    /// Continue although a task on a node that is down may still write to the old copy
     #[arg(long, short)]
     force: bool,
     /// Do not ask before replacing data; needed without a terminal

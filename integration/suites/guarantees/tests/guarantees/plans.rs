@@ -113,7 +113,7 @@ fn check_warnings(scene: &Scene, service: &str) -> Verdict {
         return Ok(());
     }
     let is_kept = output.contains(&format!("service {name} was not rolled back"));
-    if is_kept && !says("cannot roll back by itself") {
+    if is_kept && !says("cannot roll back automatically") {
         return Err(Violation::new("G5/kept-without-warning", output));
     }
     let mut declared = scene.started(service).filter_map(|it| it.declared);

@@ -127,7 +127,7 @@ fn commands_for_one_node(rig: &Rig) {
         });
         let line = advised(&refused, part, &[("ssh://USER@HOST", "ssh://root@w1")]);
 
-        assert_eq!(at_worker(rig, &line).ok(), "Node left the swarm.");
+        assert_eq!(at_worker(rig, &line).ok(), "Node left the cluster.");
 
         rig.join("w1");
     }

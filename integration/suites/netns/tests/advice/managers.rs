@@ -44,7 +44,7 @@ fn advice_ends_a_join_whose_answer_is_lost() {
     assert_eq!(listed.rows().len(), 2, "{listed}");
     // The answers are still lost, so the command also warns that the managers may count this node.
     let left = rig.run_advised("w1", &joined, "leave --force", &[]);
-    assert!(left.stdout.contains("Node left the swarm."), "{left}");
+    assert!(left.stdout.contains("Node left the cluster."), "{left}");
 
     assert_eq!(rig.on("w1", "info --format {{.Swarm.LocalNodeState}}").ok(), "inactive");
 }

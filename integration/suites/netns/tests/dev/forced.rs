@@ -33,7 +33,7 @@ fn force_new_cluster_continues_with_single_manager() {
     });
     let force = ["init", "--force-new-cluster"];
     let refused = cluster.swarm("m3", &force);
-    assert!(refused.refusal().contains("a quorum of this swarm's managers answers"), "{refused}");
+    assert!(refused.refusal().contains("a quorum of this cluster's managers answers"), "{refused}");
     let refused = cluster.swarm("w1", &force);
     assert!(refused.refusal().contains("not a manager"), "{refused}");
     let settings = cluster.swarm("m3", &[&force[..], &["--cert-expiry", "2h"]].concat());
@@ -52,7 +52,7 @@ fn force_new_cluster_continues_with_single_manager() {
     // All but one are wiped. That one is a stranger to the new cluster's manager, and its node a
     // worker. The exit code is 1 when that one may count who left.
     let left = cluster.swarm("m2", &["leave", "--force"]);
-    assert!(left.stdout.contains("Node left the swarm."), "{left}");
+    assert!(left.stdout.contains("Node left the cluster."), "{left}");
     listed(&cluster, &["m1 Ready", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
     until("m1 is a worker", || {
         let ran = cluster.swarm("m1", &["node", "ls"]);

@@ -21,7 +21,7 @@ fn a_worker_joins_anew_and_managers_are_locked() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
 
-    assert_eq!(cluster.swarm("w1", &["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(cluster.swarm("w1", &["leave"]).ok(), "Node left the cluster.");
     let key = settings(&cluster);
     beside_managers(&cluster, "w1 Down");
     assert_eq!(cluster.swarm("m2", &["node", "rm", "w1"]).ok(), "w1");
@@ -62,7 +62,7 @@ fn nodes_are_removed_without_waits_between_the_commands() {
         let drain = ["node", "update", "--availability", "drain", "--move-volumes", node];
         let _ = cluster.swarm("m2", &drain).ok();
         let _ = cluster.swarm("m2", &["node", "demote", node]).ok();
-        assert_eq!(cluster.swarm(node, &["leave"]).ok(), "Node left the swarm.");
+        assert_eq!(cluster.swarm(node, &["leave"]).ok(), "Node left the cluster.");
         assert_eq!(cluster.swarm("m2", &["node", "rm", node]).ok(), node);
     }
 
@@ -90,7 +90,7 @@ fn join(cluster: &Cluster) {
     let line = output.ok().lines().find_map(|line| line.strip_prefix("    swarm join ")).unwrap();
     let mut join = vec!["join", "--availability", "drain", "--advertise-addr", "eth0"];
     join.extend(line.split(' '));
-    assert_eq!(cluster.swarm("w1", &join).ok(), "This node joined a swarm as a worker.");
+    assert_eq!(cluster.swarm("w1", &join).ok(), "This node joined a cluster as a worker.");
 
     let inspect = ["node", "inspect", "--format", "{{.Spec.Availability}} {{.Status.Addr}}", "w1"];
     let address = cluster.status("w1")["Address"].as_str().unwrap().to_owned();

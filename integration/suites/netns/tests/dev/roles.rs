@@ -145,7 +145,7 @@ fn manager_unaware_of_demotion_leaves_cleanly() {
     demoted_unheard(&cluster, &leader, other);
     let _ = cluster.dev(&["start", other]).ok();
 
-    assert_eq!(cluster.swarm(other, &["leave", "--force"]).ok(), "Node left the swarm.");
+    assert_eq!(cluster.swarm(other, &["leave", "--force"]).ok(), "Node left the cluster.");
 }
 
 /// Its store missed the demotion and asks for votes.

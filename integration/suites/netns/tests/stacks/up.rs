@@ -48,7 +48,7 @@ fn a_service_without_restart_runs_once_with_each_up() {
         new => Err(new.to_string()),
     });
     let ended = folder.swarm(&["task", "restart", &old]);
-    assert!(ended.refusal().contains("it has ended"), "{ended}");
+    assert!(ended.refusal().contains("it has stopped"), "{ended}");
 
     write(3);
     let failed = folder.swarm(&["up", "-p", "s"]);

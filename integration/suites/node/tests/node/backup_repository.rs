@@ -62,7 +62,7 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
 
     let set_up =
         run(&node, &format!("update --backup-repository {repository} --backup-secret env"));
-    assert!(set_up.ok().contains("Saved the swarm as snapshot"), "{set_up}");
+    assert!(set_up.ok().contains("Saved the cluster as snapshot"), "{set_up}");
     let _ = run(&node, &format!("backup-key {key}")).ok();
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     let root = std::thread::scope(|scope| {

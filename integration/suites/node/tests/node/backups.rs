@@ -118,9 +118,9 @@ fn backup_restores_swarm_on_new_hosts() {
     assert_eq!(nodes, ["Down", "Down", "Down", "Ready Leader"]);
 
     let join = ["join", "--token", &before.manager_token, "10.88.0.1:2377"];
-    assert_eq!(other.swarm(&join).ok(), "This node joined a swarm as a manager.");
+    assert_eq!(other.swarm(&join).ok(), "This node joined a cluster as a manager.");
     let again = other.swarm(&["restore", "--key-file", &key, &backup]);
-    assert!(again.refusal().contains("already part of a swarm"), "{again}");
+    assert!(again.refusal().contains("already part of a cluster"), "{again}");
     let _ = followed(&node, "clear");
     node.kill_daemon();
     node.start_daemon();

@@ -75,7 +75,7 @@ fn an_update_to_a_tag_that_was_pushed_again_runs_the_new_build() {
     let tags = dir.join("images/docker/registry/v2/repositories/app/_manifests/tags");
     std::fs::remove_dir_all(tags).unwrap();
     let updated = node.swarm(&["service", "update", "-d", "--image", &name, "app"]);
-    assert!(updated.ok() == "app" && updated.stderr.contains("present digest"), "{updated}");
+    assert!(updated.ok() == "app" && updated.stderr.contains("current digest"), "{updated}");
     assert_eq!(inspect(&node, IMAGE), format!("{name}@{first}"));
 
     // Without the registry the change is made all the same.

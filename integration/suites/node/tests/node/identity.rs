@@ -105,9 +105,9 @@ fn certificates_are_renewed_and_the_first_ones_expire_while_all_runs_on() {
     statuses(second, &["Leader", "Reachable"]);
     writes(second, "by-the-second");
     writes(first, "by-the-first");
-    assert_eq!(worker.swarm(&["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(worker.swarm(&["leave"]).ok(), "Node left the cluster.");
     let joined = worker.swarm(&["join", "--token", &token(first), "10.77.0.2:2377"]);
-    assert_eq!(joined.ok(), "This node joined a swarm as a worker.");
+    assert_eq!(joined.ok(), "This node joined a cluster as a worker.");
 }
 
 /// Stops the daemons, and starts them with a clock so far ahead.

@@ -44,8 +44,8 @@ fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
     // Where it listens anyway, as scripts for Docker say.
     let listening = ["join", "--listen-addr", "0.0.0.0:2377", "--token", &token(&manager), MANAGER];
     let joined = stranger.swarm(&listening);
-    assert_eq!(joined.ok(), "This node joined a swarm as a worker.");
-    join(&token(&manager), MANAGER, "already part of a swarm");
+    assert_eq!(joined.ok(), "This node joined a cluster as a worker.");
+    join(&token(&manager), MANAGER, "already part of a cluster");
 
     // The managers' token is another one.
     let old = manager_token(&manager);
@@ -53,10 +53,10 @@ fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
     let rotated = manager.swarm(&["join-token", "--rotate", "-q", "manager"]);
     assert_eq!(rotated.ok(), manager_token(&manager));
     assert!(rotated.ok() != old && token(&manager) == workers, "{rotated}");
-    assert_eq!(stranger.swarm(&["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(stranger.swarm(&["leave"]).ok(), "Node left the cluster.");
     join(&old, MANAGER, "valid join token");
     let joined = managers::join(&manager, &stranger);
-    assert_eq!(joined.ok(), "This node joined a swarm as a manager.");
+    assert_eq!(joined.ok(), "This node joined a cluster as a manager.");
 }
 
 #[test]
@@ -64,14 +64,14 @@ fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
 fn leave_is_refused_outside_cluster_and_on_manager() {
     let (manager, stranger) = strangers();
 
-    refused(&stranger, &["leave"], "not part of a swarm");
-    refused(&stranger, &["join-token", "worker"], "not a swarm manager");
+    refused(&stranger, &["leave"], "not part of a cluster");
+    refused(&stranger, &["join-token", "worker"], "not a manager");
     let _ = manager.swarm(&["init"]).ok();
     refused(&manager, &["leave"], "removing the last manager erases all");
     refused(&manager, &["node", "rm", "--force", "self"], "is a cluster manager");
     assert!(manager.swarm(&["info"]).ok().contains("Swarm: active"));
 
-    assert_eq!(manager.swarm(&["leave", "--force"]).ok(), "Node left the swarm.");
+    assert_eq!(manager.swarm(&["leave", "--force"]).ok(), "Node left the cluster.");
     assert!(manager.swarm(&["info"]).ok().contains("Swarm: inactive"));
     let _ = manager.stop_daemon();
     manager.start_daemon();

@@ -89,7 +89,7 @@ fn a_restarted_manager_is_locked_until_the_right_key_and_its_tasks_run_on() {
     let right = output_of(&node, &["unlock-key", "-q"]);
     assert!(output.starts_with("Swarm updated.\n") && output.contains(&format!("\n    {right}\n")));
     followed(&node, "clear");
-    assert_eq!(unlock(&node, &right).stderr.trim(), "swarm is not locked");
+    assert_eq!(unlock(&node, &right).stderr.trim(), "this node is not locked");
     let last = killed_while_it_seals(&node);
 
     assert_eq!(state(&node), "locked");
@@ -116,7 +116,7 @@ fn a_restarted_manager_is_locked_until_the_right_key_and_its_tasks_run_on() {
     node.kill_daemon();
     node.start_daemon();
     // There is nobody who counts it.
-    assert_eq!(node.swarm(&["leave", "--force"]).ok(), "Node left the swarm.");
+    assert_eq!(node.swarm(&["leave", "--force"]).ok(), "Node left the cluster.");
 }
 
 #[test]

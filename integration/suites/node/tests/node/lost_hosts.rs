@@ -48,7 +48,7 @@ fn save_and_lose(dir: &str) -> String {
     save_volume("db");
     let saved = run(&node, "backup");
     assert!(
-        saved.ok().contains("Saved the swarm") && saved.stderr.contains("images failed"),
+        saved.ok().contains("Saved the cluster") && saved.stderr.contains("images failed"),
         "{saved}"
     );
     until("doctor reports the images", || match run(&node, "doctor") {
@@ -61,7 +61,7 @@ fn save_and_lose(dir: &str) -> String {
     let count = || fs::read_dir(format!("{dir}/cluster/snapshots")).unwrap().count();
     let before = count();
     save_volume("late");
-    assert!(count() > before, "the first backup of a volume also saves the swarm");
+    assert!(count() > before, "the first backup of a volume also saves the cluster");
     saved.ok().rsplit(' ').next().unwrap().trim_end_matches('.').to_owned()
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn join(manager: &Node, node: &Node) -> Ran {
 /// Two managers; the first founded the cluster.
 fn pair() -> (Node, Node) {
     let (first, second) = founded();
-    assert_eq!(join(&first, &second).ok(), "This node joined a swarm as a manager.");
+    assert_eq!(join(&first, &second).ok(), "This node joined a cluster as a manager.");
     (first, second)
 }
 
@@ -105,7 +105,7 @@ fn cloned_manager_stops_with_reason() {
 
     let _ = daemon(&copy, &["--purge"]).ok();
     copy.start_daemon();
-    assert_eq!(join(&original, &copy).ok(), "This node joined a swarm as a manager.");
+    assert_eq!(join(&original, &copy).ok(), "This node joined a cluster as a manager.");
     copy.kill_daemon();
     copy.start_daemon();
     statuses(&original, &["Leader", "Reachable"]);
@@ -152,7 +152,7 @@ fn a_node_changes_its_role_and_its_tasks_run_on() {
 
     for _ in 0..2 {
         let promoted = first.swarm(&["node", "promote", &id]);
-        assert_eq!(promoted.ok(), format!("Node {id} promoted to a manager in the swarm."));
+        assert_eq!(promoted.ok(), format!("Node {id} promoted to a manager in the cluster."));
         statuses(&first, &["Leader", "Reachable"]);
         until("the second takes writes", || {
             let label = second.swarm(&["node", "update", "--label-add", "a=b", &id]);
@@ -163,7 +163,7 @@ fn a_node_changes_its_role_and_its_tasks_run_on() {
         statuses(&second, &["Leader", "Reachable"]);
 
         let demoted = second.swarm(&["node", "demote", &id]);
-        assert_eq!(demoted.ok(), format!("Manager {id} demoted in the swarm."));
+        assert_eq!(demoted.ok(), format!("Manager {id} demoted in the cluster."));
         statuses(&first, &["Leader"]);
         until("the second is a worker", || {
             let refused = second.swarm(&["node", "ls"]);
@@ -192,7 +192,7 @@ fn the_only_manager_takes_the_address_that_its_host_has() {
         if output.stdout.trim() == "10.77.0.11:2377" { Ok(()) } else { Err(output.to_string()) }
     });
     let joined = second.swarm(&["join", "--token", &manager_token(&first), "10.77.0.11:2377"]);
-    assert_eq!(joined.ok(), "This node joined a swarm as a manager.");
+    assert_eq!(joined.ok(), "This node joined a cluster as a manager.");
     statuses(&second, &["Leader", "Reachable"]);
 }
 
@@ -371,7 +371,7 @@ fn cluster_survives_forced_leave_of_manager() {
         let id = goes.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned();
         assert!(goes.swarm(&["leave"]).refusal().contains("`swarm node demote self` first"));
 
-        assert_eq!(goes.swarm(&["leave", "--force"]).ok(), "Node left the swarm.");
+        assert_eq!(goes.swarm(&["leave", "--force"]).ok(), "Node left the cluster.");
 
         writes(stays, "after");
         let info = stays.swarm(&["info"]);

@@ -75,7 +75,7 @@ fn dry_run_neither_creates_a_swarm_nor_builds() {
     let _ = node.swarm(&["init"]).ok();
     let after = swarm(&node, "up --build --dry-run");
 
-    assert!(before.stdout.contains("on a new swarm"), "{before}");
+    assert!(before.stdout.contains("on a new cluster"), "{before}");
     for ran in [before, after] {
         assert!(ran.code == Some(2) && ran.stdout.contains("  builds         web\n"), "{ran}");
         assert!(ran.stdout.contains("service s_web"), "{ran}");

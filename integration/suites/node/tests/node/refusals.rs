@@ -90,8 +90,8 @@ fn a_node_founds_one_cluster_only() {
     let elsewhere = node.swarm(&["init", "--listen-addr", "0.0.0.0:4500"]);
     let forced = ["init", "--force-new-cluster", "--listen-addr", "0.0.0.0:4500"];
 
-    refused(&again, &["already part of a swarm"]);
-    refused(&elsewhere, &["already part of a swarm"]);
+    refused(&again, &["already part of a cluster"]);
+    refused(&elsewhere, &["already part of a cluster"]);
     refused(&node.swarm(&forced), &["listens on 127.0.0.1:2377", "leave out --listen-addr"]);
     assert_eq!(node.swarm(&["node", "ls", "-q"]).ok(), before.ok());
 }

@@ -235,7 +235,7 @@ fn a_follower_is_found_at_the_address_that_its_host_has() {
 
 /// Does what a manager that left said is left to do.
 fn see_to(via: &Node, id: &str, left: &Ran) {
-    assert!(left.stdout.contains("Node left the swarm."), "{left}");
+    assert!(left.stdout.contains("Node left the cluster."), "{left}");
     let advice = format!("`swarm node demote {id} && swarm node rm --force {id}`");
     assert!(left.refusal().contains(&advice), "{left}");
     remove(via, id);

@@ -53,7 +53,7 @@ fn managers_are_upgraded_one_by_one_and_back_until_all_are_new() {
     ]);
     let _ = first.swarm(&["init"]).ok();
     for node in [second, third] {
-        assert_eq!(join(first, node).ok(), "This node joined a swarm as a manager.");
+        assert_eq!(join(first, node).ok(), "This node joined a cluster as a manager.");
     }
 
     change_version(first, None, second, "first");

@@ -87,7 +87,7 @@ fn join_finds_the_moved_manager_and_keeps_node_and_tasks() {
     let doctor = advising(&manager, "`swarm join 10.77.0.11:2377`");
     for (line, why) in [
         (&["join", "10.77.0.11:1"][..], "Connection refused"),
-        (&["join", "--token", &foreign, "10.77.0.11"], "already part of a swarm"),
+        (&["join", "--token", &foreign, "10.77.0.11"], "already part of a cluster"),
         (&["join", "--availability", "drain", "10.77.0.11"], "keeps its availability"),
     ] {
         let refused = worker.swarm(line);
@@ -125,7 +125,7 @@ fn a_worker_joins_by_the_command_that_init_prints() {
     let command: Vec<&str> = command.unwrap().split(' ').collect();
     let joined = worker.swarm(&command);
 
-    assert_eq!(joined.ok(), "This node joined a swarm as a worker.");
+    assert_eq!(joined.ok(), "This node joined a cluster as a worker.");
     let nodes = manager.swarm(&["node", "ls"]);
     let rows = nodes.rows();
     assert_eq!(rows.len(), 2, "{nodes}");
@@ -180,7 +180,7 @@ fn a_worker_is_drained_leaves_is_removed_and_joins_anew() {
 
     let removal = manager.swarm(&["node", "rm", &id]);
     assert!(removal.refusal().contains("is not down and can't be removed"), "{removal}");
-    assert_eq!(removal.follow("leave", |words| worker.swarm(words)).ok(), "Node left the swarm.");
+    assert_eq!(removal.follow("leave", |words| worker.swarm(words)).ok(), "Node left the cluster.");
     assert!(worker.containers().is_empty());
     assert!(worker.swarm(&["info"]).ok().contains("Swarm: inactive"));
     listed(&manager, &id, "Down");
@@ -211,6 +211,6 @@ fn worker_removed_while_connected_stops_its_tasks() {
     for line in ["Swarm: error", "Error: the node was removed from its cluster"] {
         assert!(info.ok().contains(line), "{line} in {info}");
     }
-    assert_eq!(worker.swarm(&["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(worker.swarm(&["leave"]).ok(), "Node left the cluster.");
     listed(&manager, join(&manager, &worker).ok(), "Ready");
 }

@@ -1,7 +1,7 @@
 - name: Read the state of the node
   ansible.builtin.include_tasks: info.yml
 
-- name: Choose the manager that knows the swarm
+- name: Choose the manager that knows the cluster
   ansible.builtin.set_fact:
     swarm_seed: >-
       {{ (groups.managers | map('extract', hostvars)
@@ -13,11 +13,11 @@
     msg: "this manager is locked: run `swarm unlock` there"
   when: swarm_node.LocalNodeState | default('') == 'locked'
 
-- name: Create the swarm
+- name: Create the cluster
   ansible.builtin.command: swarm init --quiet --advertise-addr {{ swarm_address }}
   when: inventory_hostname == swarm_seed and swarm_node.LocalNodeState | default('inactive') == 'inactive'
 
-- name: Join the swarm
+- name: Join the cluster
   ansible.builtin.include_tasks: join.yml
   when:
     - not ansible_check_mode

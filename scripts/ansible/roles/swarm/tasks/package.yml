@@ -19,7 +19,7 @@
     swarm_file: swarm-orchestrator_{{ swarm_version }}_{{ swarm_architecture.stdout }}.deb
   block:
     # site.yml would restart all managers at once.
-    - name: Leave the nodes of a swarm to upgrade.yml
+    - name: Leave the nodes of a cluster to upgrade.yml
       when: swarm_installed.stdout is match('installed,') and not swarm_is_upgrade | default(false)
       block:
         - name: Read the state of the node

@@ -29,7 +29,7 @@
 
 - name: Reboot the drained node
   block:
-    - name: Wait until the tasks of the node have ended
+    - name: Wait until the tasks of the node have stopped
       ansible.builtin.command: swarm node ps --format {% raw %}'{{.CurrentState}}'{% endraw %} {{ swarm_node.NodeID }}
       delegate_to: "{{ swarm_asked }}"
       register: swarm_tasks

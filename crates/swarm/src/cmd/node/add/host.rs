@@ -64,7 +64,7 @@ impl Host {
         ensure!(
             present.is_empty() || advertise.is_none_or(|it| it.to_string() == present),
             "--advertise-addr does not change a node's address, which is {present}: leave the host \
-             out, or run `swarm leave` on it, which ends its tasks"
+             out, or run `swarm leave` on it, which stops its tasks"
         );
         Ok(Self { session, client, facts, info, advertise })
     }

@@ -162,7 +162,7 @@ async fn confirm(
         if host.node().is_some() && node_of(host).is_none() {
             refusals.push(format!(
                 "{host}: the host is in another cluster, or was removed from this one: leave it out, \
-                 or run `swarm leave --force` on it, which ends its tasks and keeps its volumes"
+                 or run `swarm leave --force` on it, which stops its tasks and keeps its volumes"
             ));
         }
         if !hostnames.insert(&host.facts.hostname) {

@@ -171,7 +171,7 @@ impl Host {
     /// The host's state counts more than the job's result, which a lost connection hides.
     async fn check(&mut self, installed: anyhow::Result<()>) -> anyhow::Result<()> {
         self.facts = Facts::read(&self.session).await.context(
-            "the host does not answer, but may finish by itself; repeat this command when it is back",
+            "the host does not answer, but may finish on its own; repeat this command when it is back",
         )?;
         self.ask_daemon().await?;
         let output = installed.as_ref().err().map(|it| format!("\n{it:#}")).unwrap_or_default();

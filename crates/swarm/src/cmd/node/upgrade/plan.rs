@@ -152,7 +152,7 @@ pub(super) fn refusals(view: &View, rollout: &Rollout, target: &Version) -> Vec<
     let minor = |version: &Version| (version.major, version.minor);
     if view.managers().all(|it| it.version.as_ref().is_some_and(|it| minor(it) > minor(target))) {
         return vec![format!(
-            "cannot go back to {target}: all managers have a newer minor version, whose state it may \
+            "cannot downgrade to {target}: all managers have a newer minor version, whose state it may \
              refuse; restore a backup from before the upgrade"
         )];
     }
@@ -195,8 +195,8 @@ impl Obstacle {
     pub(super) const fn advice(&self) -> &'static str {
         match self {
             Self::NotReady(_) | Self::Unsteady | Self::NoManager(_) => {
-                "see `journalctl --unit swarm` on the upgraded hosts; to go back there, name them \
-                 with --allow-downgrade and the earlier --release"
+                "see `journalctl --unit swarm` on the upgraded hosts; to downgrade there, name \
+                 them with --allow-downgrade and the earlier --release"
             }
             Self::Unreachable(_) => "start or demote it, and repeat this command",
             Self::Removed(_) => "repeat this command without its host",

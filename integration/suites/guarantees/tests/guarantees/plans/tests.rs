@@ -118,7 +118,7 @@ fn route_needs_an_image_with_one_port() {
 
 #[test]
 fn plan_warns_of_a_release_that_then_keeps_its_image() {
-    let warned = "service s_db cannot roll back by itself";
+    let warned = "service s_db cannot roll back automatically";
     for (warning, expected) in [(warned, "holds"), ("", "G5/kept-without-warning")] {
         let lines = format!("\n{warning}\nservice s_db was not rolled back");
         let mut example =

@@ -40,7 +40,7 @@ fn loaded_image_resolves_no_name(manager: &Node, ann: &Laptop<'_>, dora: &Laptop
 
     for ran in updates {
         assert!(
-            ran.code == Some(0) && ran.stderr.contains("present digest of service web"),
+            ran.code == Some(0) && ran.stderr.contains("current digest of service web"),
             "{ran}"
         );
     }

@@ -218,6 +218,6 @@ fn viewer_reads_no_values(vic: &Laptop<'_>, web: &str, agent: &str) {
     }
     vic.is_refused("exec blog_web true", "`swarm user update vic --role deployer`");
     let removal = vic.swarm("stack rm blog");
-    assert!(removal.code == Some(1) && !removal.stderr.contains("have not ended"), "{removal}");
+    assert!(removal.code == Some(1) && !removal.stderr.contains("have not stopped"), "{removal}");
     vic.is_refused("service scale blog_web=0", "`swarm user update vic --role deployer`");
 }

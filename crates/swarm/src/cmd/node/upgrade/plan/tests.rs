@@ -113,7 +113,7 @@ fn unsafe_versions_and_leases_are_refused() {
         ("a:leader b:worker:down:v1.0.0", "a", "1.2.0", "node b has 1.0.0"),
         ("a:leader:v1.1.5", "a", "1.1.4", ""),
         ("a:leader b:follower:v1.2.0", "b", "1.1.0", ""),
-        ("a:leader:v1.2.0 b:worker:v1.2.0", "b", "1.1.0", "cannot go back to 1.1.0"),
+        ("a:leader:v1.2.0 b:worker:v1.2.0", "b", "1.1.0", "cannot downgrade to 1.1.0"),
         ("a:leader b:worker:lease30", "ab", "1.1.1", ""),
         ("a:leader b:worker:lease6", "b", "1.1.1", "node b has a lease of 6 s"),
         ("a:leader b:worker:lease6", "a", "1.1.1", "node b has a lease of 6 s"),
