@@ -107,7 +107,7 @@ impl<'v> Health<'v> {
             return Verdict::Failed(fault);
         }
         if let Some(why) = awaited_order(self.view, self.service).map(|it| it.message()) {
-            return Verdict::Failed(RolloutFault::ImageAwaitsOrder { why });
+            return Verdict::Failed(RolloutFault::ImageAwaitsRequest { why });
         }
         let stable_at = self.stable_at_all();
         if must_complete && stable_at.is_some() {

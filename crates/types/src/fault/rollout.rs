@@ -51,7 +51,7 @@ faults! {
             => "the migration was interrupted by a drain or an outage of its node";
         /// A node doesn't start the service's image until a user asks for it, because a newer image has
         /// changed the volume.
-        ImageAwaitsOrder "image_awaits_order" { why: String } => why;
+        ImageAwaitsRequest "image_awaits_request" { why: String } => why;
         /// Too many requests to the service's routes got a 5xx answer.
         RequestsFailed "requests_failed" { why: String } => why;
         /// The deployment made no progress within its deadline.
