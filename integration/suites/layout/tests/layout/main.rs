@@ -5,6 +5,7 @@
 mod cycles;
 mod messages;
 mod style;
+mod terms;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
