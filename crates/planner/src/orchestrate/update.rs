@@ -377,7 +377,7 @@ fn decide(
 }
 
 /// Whether a deployment decides on the rollback of a service whose update has failed. The update then pauses,
-/// and does not roll back by itself. The update of a migration always pauses.
+/// and does not roll back automatically. The update of a migration always pauses.
 pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
     let annotations = &service.spec.annotations;
     let running = newest(view, annotations.stack());

@@ -189,7 +189,7 @@ pub(crate) fn release_warning(
     }
     if let Some(data) = unrecorded_data(view, service.id, &service.spec, spec) {
         return Some(format!(
-            "service {} cannot roll back by itself once the new image has started on {data}; {}",
+            "service {} cannot roll back automatically once the new image has started on {data}; {}",
             spec.annotations.name,
             data.how_to_share(view, service.id, spec)
         ));

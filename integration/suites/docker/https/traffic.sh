@@ -194,7 +194,7 @@ case_memory() {
     sleep 30
     print_memory https_memory_idle
     on m1 --quiet up -f "$(stack small small.internal)" >/dev/null
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
     served small.internal
     sleep 30
     print_memory https_memory_with_route
