@@ -10,8 +10,8 @@ use crate::{Client, ClientError};
 
 /// How long a check may take. The managers give up earlier.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
-/// The node gives up after 5 minutes.
-const TRIALS_DEADLINE: Duration = Duration::from_secs(330);
+/// The node gives up after 6 minutes.
+const TRIALS_DEADLINE: Duration = Duration::from_secs(390);
 
 /// What a node found.
 #[derive(Clone, PartialEq, Debug, Default)]

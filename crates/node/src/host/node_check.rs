@@ -16,7 +16,7 @@ use v1::check_node_response::{HostFinding, NodePath, Silent};
 
 use super::admission_check;
 use super::check::{Finding, check};
-use super::trial::trials;
+use super::trial::{STEP_TIMEOUT, trials};
 use crate::daemon::Daemon;
 use crate::peer_port;
 use crate::view::View;
@@ -47,10 +47,11 @@ async fn run(
     }
     let managers = request.managers.into_iter().take(MAX_MANAGERS).map(connect);
     let servers = swarm_agent::host_servers().into_iter().map(|server| ask(server, DNS));
+    let limit = time_limit(request.runs_trials);
     let (admission, host, paths, managers, servers) = tokio::join!(
         admission_check::finding(&daemon, view),
-        in_time("the check of the host", host(&daemon)),
-        in_time("the test of the ways to other nodes", paths(&daemon)),
+        in_time("the check of the host", limit, host(&daemon)),
+        in_time("the test of the ways to other nodes", limit, paths(&daemon)),
         join_all(managers),
         join_all(servers),
     );
@@ -92,13 +93,19 @@ async fn run_trials(daemon: Arc<Daemon>) -> Vec<Finding> {
     })
 }
 
+/// `node add` asks for the trials right after the installation, when the kernel has yet to load its modules.
+fn time_limit(runs_trials: bool) -> Duration {
+    if runs_trials { STEP_TIMEOUT } else { CHECK_TIMEOUT }
+}
+
 /// Runs a check. If it fails or takes too long, that is a finding too.
 async fn in_time<T>(
     what: &str,
+    limit: Duration,
     check: impl Future<Output = Result<Vec<T>, String>>,
 ) -> Result<Vec<T>, HostFinding> {
-    let late = || format!("no result within {} s", CHECK_TIMEOUT.as_secs());
-    let found = timeout(CHECK_TIMEOUT, check).await.unwrap_or_else(|_| Err(late()));
+    let late = || format!("no result within {} s", limit.as_secs());
+    let found = timeout(limit, check).await.unwrap_or_else(|_| Err(late()));
     found.map_err(|why| HostFinding {
         what: format!("{what} failed: {why}"),
         fix: "see `journalctl --unit swarm` on it, and look for an overloaded CPU or disk"
@@ -220,10 +227,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_check_that_does_not_end_is_a_finding() {
-        let late = in_time::<NodePath>("the check of the host", std::future::pending()).await;
+        let hangs = std::future::pending();
+        let late = in_time::<NodePath>("the check of the host", time_limit(false), hangs).await;
 
         let mut findings = Vec::new();
         assert!(found(late, &mut findings).is_empty());
         assert_eq!(findings[0].what, "the check of the host failed: no result within 4 s");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn check_of_a_new_host_may_be_slow() {
+        let slow = async {
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            Ok(vec![1])
+        };
+
+        assert_eq!(in_time("the check of the host", time_limit(true), slow).await, Ok(vec![1]));
     }
 }

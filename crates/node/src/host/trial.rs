@@ -25,7 +25,7 @@ use crate::daemon::runtime_options;
 /// The trials' folder in the state directory, or in its nearest existing ancestor.
 pub(super) const FOLDER: &str = ".swarm-check";
 /// Deadline for each step. The slowest, restic, takes about 3 s.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const LOCK_POLL: Duration = Duration::from_millis(100);
 /// Each tool, and what needs it.
 const TOOLS: [(Tool, &str); 3] = [
