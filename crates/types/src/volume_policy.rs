@@ -145,6 +145,14 @@ mod tests {
     }
 
     #[test]
+    fn printed_retention_parses_to_the_same_rules() {
+        for text in ["all", "within=90m", "last=1,hourly=2,daily=3,weekly=4,monthly=5,yearly=6"] {
+            let rules = Retention::parse(text).unwrap();
+            assert_eq!(Retention::parse(&rules.to_string()), Some(rules), "{text}");
+        }
+    }
+
+    #[test]
     fn keep_label_replaces_all_default_rules() {
         let retention = |value| read(BACKUP_KEEP_LABEL, value).unwrap().retention.unwrap();
 

@@ -157,6 +157,7 @@ fn plan(
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
     let mut data_warning = None;
+    let is_manual_rollback = matches!(submission, Submission::RollBackService(..));
     let (object, what, changes) = match submission {
         Submission::Deploy(mut stack, options, origin) => {
             if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
@@ -221,7 +222,7 @@ fn plan(
             (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
         }
     };
-    let effect = screen(cx, &changes)?;
+    let effect = Effect { is_manual_rollback, ..screen(cx, &changes)? };
     let mut review = conflicts::review(&effect, cx.policy)?;
     review
         .warnings

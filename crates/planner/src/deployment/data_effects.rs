@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{Task, TaskState};
 
 use crate::mounts::{concurrency, users_of};
@@ -14,6 +13,7 @@ use crate::orchestrate::surplus_members;
 use crate::sidecars::chain;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::{has_data, planned_volumes};
+use crate::volumes::protection::Protection;
 use crate::volumes::writers::{Data, written, written_in};
 
 /// The effects of the planned `objects`, which lead from `view` to `after`.
@@ -98,37 +98,16 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
     let mut effects = Vec::new();
     for old in view.volumes() {
         let Some(new) = after.volume_by_name(old.name()) else { continue };
-        for option in dropped_options(old.policy(), new.policy()) {
+        for protection in Protection::dropped(old.policy(), new.policy()) {
             let user = users_of(after, old.name(), old.slot).into_iter().next();
             effects.push(DataEffect {
                 kind: DataEffectKind::Unprotected,
                 service: user.map(|it| it.spec.annotations.name.clone()).unwrap_or_default(),
-                data: format!("{option} of volume {}", old.name()),
+                data: format!("{} of volume {}", protection.name(), old.name()),
             });
         }
     }
     effects
-}
-
-/// An option that only refines a dropped one isn't named.
-fn dropped_options(old: &VolumePolicy, new: &VolumePolicy) -> Vec<&'static str> {
-    let has_backups = new.schedule.is_some();
-    let has_standby = new.standby.is_some();
-    let retention = new.retention.unwrap_or_default();
-    let keeps_less = old.retention.unwrap_or_default().union(retention) != retention;
-    let options = [
-        ("backup schedule", old.schedule.is_some() && !has_backups),
-        ("backup retention", has_backups && old.schedule.is_some() && keeps_less),
-        ("pre-backup command", has_backups && old.before.is_some() && new.before.is_none()),
-        ("history", old.history.is_some() && new.history.is_none()),
-        ("older history", new.history.is_some() && new.history < old.history),
-        ("standby copy", old.standby.is_some() && !has_standby),
-        (
-            "automatic failover",
-            has_standby && old.auto_failover.is_some() && new.auto_failover.is_none(),
-        ),
-    ];
-    options.into_iter().filter(|(_, is_dropped)| *is_dropped).map(|(name, _)| name).collect()
 }
 
 /// A task is in state STARTING until its first health check passes.

@@ -199,8 +199,10 @@ impl<'v> Release<'v> {
             self.stay_stopped();
         }
         let entries = self.services.values().map(|(entry, _)| entry).collect();
-        let files = Files { entries, is_rollback: header.target_revision.is_some() };
-        let mut review = review(&Effect::of(view, &self.all_changes())?.with_files(files), policy)?;
+        let mut effect = Effect::of(view, &self.all_changes())?.with_files(Files { entries });
+        effect.is_manual_rollback = header.target_revision.is_some();
+        let mut review = review(&effect, policy)?;
+        drop(effect);
         if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
             return Err(DeployError::Conflict { object, message });
         }

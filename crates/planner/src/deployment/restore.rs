@@ -100,23 +100,7 @@ pub(crate) fn plan_specs(
             ..DeployPlan::default()
         });
     }
-    let mut plan = release.finish(header, &ConflictPolicy::default())?;
-    plan.changes.retain(|change| !shortens_protection(view, change));
-    Ok(plan)
-}
-
-/// Earlier labels must not expire the states that a user needs to undo the restore, or end its other protection.
-fn shortens_protection(view: &Snapshot, change: &Change) -> bool {
-    let Change::SetVolumeLabels(id, labels) = change else { return false };
-    let new = &labels.fields.policy;
-    let old = view.volume(id).map(|it| it.policy());
-    old.is_some_and(|old| {
-        new.history < old.history
-            || new.retention != old.retention
-            || old.schedule.is_some() && new.schedule.is_none()
-            || old.standby.is_some() && new.standby.is_none()
-            || old.auto_failover.is_some() && new.auto_failover.is_none()
-    })
+    release.finish(header, &ConflictPolicy::default())
 }
 
 /// Orders the image of each service that an automatic rollback has already taken back. Its volumes still

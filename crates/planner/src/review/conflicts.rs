@@ -16,7 +16,7 @@ use super::effect::{Effect, is_scaled_down};
 use super::scheduled_jobs::check_scheduled_job;
 use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
 use crate::sidecars::review_sidecars;
-use crate::volumes::{folders, other_stacks, review_volumes};
+use crate::volumes::{folders, other_stacks, review_manual_rollback, review_volumes};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
@@ -91,7 +91,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             let refusal = format!("{removal}; try again when it is gone");
             review.record("service", &new.spec.annotations.name, Err::<Notices, _>(refusal));
         }
-        review.service(old, new, policy)?;
+        review.service(effect, old, new, policy)?;
         if effect
             .before
             .service(&new.id)
@@ -132,6 +132,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
 impl Review {
     fn service(
         &mut self,
+        effect: &Effect<'_>,
         old: Option<&ServiceSpec>,
         new: &Service,
         policy: &ConflictPolicy,
@@ -156,7 +157,11 @@ impl Review {
         self.record("service", name, review_sidecars(view, old, spec));
         self.record("service", name, folders::review(view, old, new));
         self.warnings.extend(other_stacks::warning(view, old, new));
-        let volumes = review_volumes(view, new.id, old, spec);
+        let volumes = if effect.is_manual_rollback {
+            review_manual_rollback(view, new.id, old, spec)
+        } else {
+            review_volumes(view, new.id, old, spec)
+        };
         // The scope and the node of a volume depend on all services that mount it.
         if let Some(volumes) = volumes.as_ref().ok().filter(|it| !it.changes.is_empty()) {
             self.after = view.after(&volumes.changes)?;

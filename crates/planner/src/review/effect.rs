@@ -17,18 +17,19 @@ pub(crate) struct Effect<'v> {
     pub(crate) events: Vec<Event>,
     /// `None` unless a user deploys or rolls back a stack.
     pub(crate) files: Option<Files<'v>>,
+    /// A user rolls back a service or a stack, or restores a stack.
+    pub(crate) is_manual_rollback: bool,
 }
 
 /// The services of a stack, as its new deployment will record them.
 pub(crate) struct Files<'v> {
     pub(crate) entries: Vec<&'v DeployedService>,
-    pub(crate) is_rollback: bool,
 }
 
 impl<'v> Effect<'v> {
     pub(crate) fn of(before: &'v Snapshot, changes: &[Change]) -> Result<Self, Refusal> {
         let (after, events) = before.effects(changes)?;
-        Ok(Self { before, after, events, files: None })
+        Ok(Self { before, after, events, files: None, is_manual_rollback: false })
     }
 
     pub(crate) fn with_files(self, files: Files<'v>) -> Self {
@@ -37,7 +38,8 @@ impl<'v> Effect<'v> {
 
     /// The services that a deploy leaves in its stack, although the files do not define them.
     pub(crate) fn left_over(&self) -> Vec<&Service> {
-        let entries = self.files.iter().filter(|it| !it.is_rollback).flat_map(|it| &it.entries);
+        let entries =
+            self.files.iter().filter(|_| !self.is_manual_rollback).flat_map(|it| &it.entries);
         let undefined = entries.filter(|it| !it.is_declared);
         let services = undefined.filter_map(|it| self.after.service_by_name(&it.name));
         services.map(|it| &**it).filter(|it| !is_one_off(it)).collect()

@@ -16,7 +16,9 @@ use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::operations::running::VolumeDecision;
 use super::pool::announcement;
+use super::protection::{self, MissingProtection};
 use super::release::slots_in;
+use super::review::VolumeReview;
 use crate::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
 use crate::sizes::check_volume_labels;
 
@@ -104,12 +106,13 @@ pub(super) fn follow_spec(
     id: ServiceId,
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
-) -> Result<Vec<Change>, String> {
+    missing: MissingProtection,
+) -> Result<VolumeReview, String> {
     let has_options = |spec: &ServiceSpec| {
         let mut mounts = Mounter::of_spec(id, spec).volume_mounts();
         mounts.any(|it| it.volume.as_ref().is_some_and(|it| !options(&it.labels).is_empty()))
     };
-    let mut changes = Vec::new();
+    let mut review = VolumeReview::default();
     for volume in view.volumes().filter(|_| has_options(new) || old.is_some_and(has_options)) {
         let of = |spec: &ServiceSpec| {
             // A restored volume gets its slot only with its first task.
@@ -130,14 +133,17 @@ pub(super) fn follow_spec(
                 None => drop(labels.remove(key)),
             }
         }
+        if missing == MissingProtection::Keep {
+            review.warnings.extend(protection::keep(volume, &mut labels));
+        }
         if labels != volume.annotations.labels {
             check(Kind::Volume, &labels)
                 .map_err(|why| format!("volume {}: {why}", volume.name()))?;
             let labels = Annotations::of(Kind::Volume, volume.name().to_owned(), labels);
-            changes.push(Change::SetVolumeLabels(volume.id, labels));
+            review.changes.push(Change::SetVolumeLabels(volume.id, labels));
         }
     }
-    Ok(changes)
+    Ok(review)
 }
 
 /// A refusal for each mount that asks for backups or standby copies of a volume that cannot have them.

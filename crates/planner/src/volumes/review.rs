@@ -21,6 +21,7 @@ use super::locate::{discover, locate};
 use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
 use super::pool::announcement;
+use super::protection::MissingProtection;
 use super::writers::Data;
 use crate::constraint;
 use crate::fit::services::suits;
@@ -51,6 +52,26 @@ pub fn review_volumes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
 ) -> Result<VolumeReview, String> {
+    review(view, id, old, new, MissingProtection::Drop)
+}
+
+/// As [`review_volumes`], but the volumes keep the protection that the `earlier` spec lacks.
+pub(crate) fn review_manual_rollback(
+    view: &Snapshot,
+    id: ServiceId,
+    current: Option<&ServiceSpec>,
+    earlier: &ServiceSpec,
+) -> Result<VolumeReview, String> {
+    review(view, id, current, earlier, MissingProtection::Keep)
+}
+
+fn review(
+    view: &Snapshot,
+    id: ServiceId,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+    missing: MissingProtection,
+) -> Result<VolumeReview, String> {
     let scopes = changed_scopes(view, id, old, new);
     let found = Findings::of(view, id, new, &scopes, 1);
     // A warning is not new only because a scale-down removes the slots before its own.
@@ -59,20 +80,19 @@ pub fn review_volumes(
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
         return Err(error);
     }
-    let labels = follow_spec(view, id, old, new)?;
+    let labels = follow_spec(view, id, old, new, missing)?;
     // The volume may also have labels from `swarm volume update`.
     for (volume, scope) in &scopes {
-        let changed = labels.iter().find_map(|change| match change {
+        let changed = labels.changes.iter().find_map(|change| match change {
             Change::SetVolumeLabels(id, it) if *id == volume.id => Some(it),
             _ => None,
         });
         check_scope(volume.name(), *scope, &changed.unwrap_or(&volume.annotations).labels)?;
     }
     let scopes = scopes.iter().map(|(volume, scope)| scope_change(view, volume, *scope));
-    Ok(VolumeReview {
-        changes: scopes.chain(labels).collect(),
-        warnings: found.warnings.without(&known.warnings),
-    })
+    let mut warnings = found.warnings.without(&known.warnings);
+    warnings.extend(labels.warnings);
+    Ok(VolumeReview { changes: scopes.chain(labels.changes).collect(), warnings })
 }
 
 /// The change of a volume's scope. If all of its tasks run on one node, the copy there has the data.

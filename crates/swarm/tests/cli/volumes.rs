@@ -69,8 +69,8 @@ fn crashing_release_that_declares_another_volume() {
 }
 
 #[test]
-fn rollback_warns_that_it_drops_a_backup() {
-    scenario("rollback_drops_backup", DATABASE, |shop| {
+fn rollback_keeps_the_backup_schedule() {
+    scenario("rollback_keeps_backup", DATABASE, |shop| {
         shop.push("db:1", Image::default());
         shop.push("db:2", Image::default());
         shop.given("TAG=1 swarm up");

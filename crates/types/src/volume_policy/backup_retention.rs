@@ -1,8 +1,10 @@
 //! Backup retention: how many backups of a volume are kept, as by restic's `--keep-daily` and the like.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::{VolumePolicy, duration};
+use crate::text::format_duration;
 
 /// Which backups stay. The rules are those of `restic forget --keep-*`; zero means unused. Without
 /// any rule, all backups stay.
@@ -27,6 +29,30 @@ pub struct Retention {
 impl Default for Retention {
     fn default() -> Self {
         Self { within: Duration::from_secs(48 * 3600), daily: 7, weekly: 4, ..Self::ALL }
+    }
+}
+
+/// The value of the label `swarm.backup.keep`.
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::ALL {
+            return f.write_str("all");
+        }
+        let counts = [
+            ("last", self.last),
+            ("hourly", self.hourly),
+            ("daily", self.daily),
+            ("weekly", self.weekly),
+            ("monthly", self.monthly),
+            ("yearly", self.yearly),
+        ];
+        let mut rules = Vec::new();
+        if !self.within.is_zero() {
+            rules.push(format!("within={}", format_duration(self.within)));
+        }
+        let used = counts.into_iter().filter(|(_, count)| *count > 0);
+        rules.extend(used.map(|(name, count)| format!("{name}={count}")));
+        f.write_str(&rules.join(","))
     }
 }
 

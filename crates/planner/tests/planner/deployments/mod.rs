@@ -21,6 +21,7 @@ mod migrations;
 mod moved_tags;
 mod order;
 mod plans;
+mod protection;
 mod references;
 mod refusals;
 mod renames;

@@ -14,7 +14,7 @@ use swarm_types::object::volume_restore::StackRestore;
 use swarm_types::spec::mount::{MountKind, VolumeOptions};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::volume_policy::HISTORY_LABEL;
+use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, HISTORY_LABEL};
 use swarm_types::{Change, Origin, Volume};
 use testkit::objects::{history_source, stack_restore};
 
@@ -331,6 +331,21 @@ fn stopped_stack_stays_stopped_and_keeps_its_longer_history() {
     rig.world.change_all(start_stack(&rig.world.view(), "s", rig.world.now).unwrap().changes);
     work(&mut rig, 30);
     assert_eq!(rig.running(), ["app:1", "app:1", "db:1"]);
+}
+
+#[test]
+fn restore_keeps_the_pre_backup_command_and_says_so() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    let mut next = second(MODE);
+    let volume = container(&mut next.services[2].spec).mounts[0].volume.as_mut().unwrap();
+    volume.labels.insert(BACKUP_BEFORE_LABEL.to_owned(), "dump".to_owned());
+    release(&mut rig, &next);
+
+    let plan = restore(&mut rig, &saved);
+
+    assert_eq!(pg(&rig).policy().before.as_deref(), Some("dump"));
+    let warnings = plan.start.warnings.concat();
+    assert!(warnings.contains("volume pg keeps its pre-backup command"), "{warnings}");
 }
 
 #[test]

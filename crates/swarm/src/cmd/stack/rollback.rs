@@ -7,7 +7,7 @@ use swarm_client::Consistency::Linearizable;
 use swarm_client::deployment_report::revision_name;
 use swarm_client::timeline::Target;
 use swarm_client::{Client, WriteMode};
-use swarm_types::object::deployment::{DataEffectKind, DeployAction};
+use swarm_types::object::deployment::DeployAction;
 
 use super::deploy::{Deadline, print_changes};
 use super::follow::follow;
@@ -69,9 +69,6 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         ));
     } else if outcome.deployment.is_some() {
         out.note(format_args!("Returning to {target}"));
-    }
-    for effect in outcome.data_effects.iter().filter(|it| it.kind == DataEffectKind::Unprotected) {
-        out.warn(format_args!("this rollback drops the {}", effect.data));
     }
     print_changes(&outcome, out);
     match &outcome.deployment {

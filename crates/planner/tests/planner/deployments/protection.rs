@@ -1,0 +1,94 @@
+//! What rollbacks do to the labels that protect a volume.
+
+use std::collections::BTreeMap;
+
+use swarm_types::Volume;
+use swarm_types::object::deployment::DataEffectKind::Unprotected;
+use swarm_types::spec::mount::VolumeOptions;
+
+use super::writers::writer;
+use super::*;
+
+/// Reads labels such as `backup.keep=all volume.history=1h`, and adds the scope.
+fn volume_labels(text: &str) -> BTreeMap<String, String> {
+    let pairs = text.split_whitespace().chain(["volume.scope=single"]);
+    let pairs = pairs.map(|it| it.split_once('=').expect("it has a value"));
+    pairs.map(|(key, value)| (format!("swarm.{key}"), value.to_owned())).collect()
+}
+
+fn labeled_db(image: &str, text: &str) -> StackServiceSpec {
+    let mut db = writer("db", image, "pg");
+    container(&mut db.spec).mounts[0].volume =
+        Some(VolumeOptions { labels: volume_labels(text), ..VolumeOptions::default() });
+    db
+}
+
+fn pg(rig: &Rig) -> Volume {
+    Volume::clone(rig.world.view().volume_by_name("pg").expect("it is tracked"))
+}
+
+#[track_caller]
+fn assert_labels(rig: &Rig, text: &str) {
+    let expected = Annotations::of(Kind::Volume, String::new(), volume_labels(text));
+    assert_eq!(pg(rig).policy(), &expected.fields.policy, "{text}");
+}
+
+#[test]
+fn manual_rollback_keeps_each_protection_and_returns_other_labels() {
+    let dump = "backup.schedule=@daily backup.before=dump backup.path=dumps";
+    let failover = "volume.standby=5m volume.auto-failover=15m";
+    for (earlier, current, expected, kept) in [
+        ("", dump, dump, "backup schedule"),
+        ("backup.schedule=@daily", dump, dump, "pre-backup command"),
+        ("", "backup.keep=all", "backup.keep=all", "backup retention"),
+        (
+            "backup.keep=monthly=12",
+            "backup.keep=last=1",
+            "backup.keep=last=1,monthly=12",
+            "backup retention",
+        ),
+        ("", "volume.history=1h volume.max-pause=9s", "volume.history=1h", "history"),
+        ("volume.history=1h", "volume.history=2h", "volume.history=2h", "older history"),
+        ("", failover, failover, "standby copy"),
+        ("volume.standby=1h", failover, failover, "automatic failover"),
+        (
+            "backup.schedule=@daily",
+            "volume.history=1h",
+            "backup.schedule=@daily volume.history=1h",
+            "history",
+        ),
+    ] {
+        for is_of_stack in [true, false] {
+            let mut rig = Rig::with_disk();
+            rig.deploy(&stack([labeled_db("db:1", earlier)]));
+            rig.deploy(&stack([labeled_db("db:2", current)]));
+            let db = rig.service("db");
+
+            let plan = if is_of_stack {
+                rig.plan_rollback(RollbackTarget::Revision(1))
+            } else {
+                rig.admit(Submission::RollBackService(db.id, db.meta.spec_version))
+            };
+            let plan = plan.expect(kept);
+            rig.propose(&plan);
+
+            assert_labels(&rig, expected);
+            let notice = format!("volume pg keeps its {kept}:");
+            assert!(plan.warnings.iter().any(|it| it.starts_with(&notice)), "{:?}", plan.warnings);
+            assert!(plan.data_effects.iter().all(|it| it.kind != Unprotected), "{kept}");
+        }
+    }
+}
+
+#[test]
+fn automatic_rollback_undoes_the_labels_of_its_release_but_expires_no_history() {
+    let files = |text: &str, web: &str| stack([labeled_db("db:1", text), service("web", web)]);
+    let mut rig = Rig::with_disk();
+    rig.deploy(&files("backup.schedule=@daily", "web:1"));
+
+    let state = rig.deploy(&files("backup.before=dump volume.history=1h", "web:crash"));
+
+    assert_eq!(state, DeploymentState::RolledBack);
+    assert_labels(&rig, "backup.schedule=@daily");
+    assert_eq!(pg(&rig).history(), Some(3600 * SECOND));
+}
