@@ -215,7 +215,7 @@ install_tarball() {
     for tool in rsync restic; do
         has $tool || say "$tool is missing: install it to move and back up volumes"
     done
-    has btrfs || say "btrfs-progs is missing: install it for standby copies of volumes"
+    has btrfs || say "btrfs-progs is missing: install it for history and standby copies of volumes"
 }
 
 install_client() {
