@@ -21,6 +21,8 @@ use crate::prompt;
 const MAX_KEY_BYTES: u64 = 64 << 10;
 /// Stands for standard input and output.
 pub(super) const STREAM: &str = "-";
+const NO_VOLUME_DATA: &str =
+    "This backup has no volume data: `swarm stack backup STACK` saves that.";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Backup {
@@ -103,7 +105,9 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
         unfinished.persist_noclobber(file)?;
         File::open(folder)?.sync_all()
     };
-    persist().with_context(|| format!("write {name}"))
+    persist().with_context(|| format!("write {name}"))?;
+    out.line(NO_VOLUME_DATA)?;
+    Ok(())
 }
 
 fn new_passphrase(key: &Key, out: &mut Printer) -> anyhow::Result<Sensitive> {

@@ -97,7 +97,7 @@ pub(crate) enum Command {
     UnlockKey(With<unlock_key::UnlockKey, Quiet>),
     /// Show or replace the root certificate
     Ca(ca::Ca),
-    /// Save the cluster in its backup repository, or in an encrypted file
+    /// Save the cluster, without volume data, in its repository or an encrypted file
     Backup(backup::Backup),
     /// Save or replace the key of the cluster's backups in the repository
     BackupKey(backup_key::BackupKey),

@@ -20,6 +20,7 @@ pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<(
         anyhow::bail!(Fault::from(failure).with_advice());
     }
     out.line(format_args!("Saved the cluster as snapshot {:.8}.", backup.snapshot))?;
+    out.line(super::NO_VOLUME_DATA)?;
     wait_for_images(client, out).await;
     Ok(())
 }
