@@ -6,7 +6,7 @@ use swarm_types::object::deployment::{DeployAction, DeployedService};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Deployment, Service};
 
-use crate::volumes::images::{blocks_return, data_changed, newer_tasks};
+use crate::volumes::images::{blocks_return, newer_tasks};
 
 /// Why the rollback of a deployment leaves a service on its new image; `None` if it can go back.
 pub(super) fn keeps_image(
@@ -14,8 +14,7 @@ pub(super) fn keeps_image(
     entry: &DeployedService,
     service: &Service,
 ) -> Option<RolloutFault> {
-    let volume = blocks_return(view, service, entry.before.as_ref()?)?;
-    Some(data_changed(service, &volume, service.spec.image()))
+    blocks_return(view, service, entry.before.as_ref()?)
 }
 
 /// A pruned service that cannot return, because `service` has used its volume with another image.

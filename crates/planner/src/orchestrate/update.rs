@@ -36,7 +36,7 @@ use crate::review::effect::Effect;
 use crate::slots::Slot;
 use crate::stack::newest;
 use crate::timing::is_over;
-use crate::volumes::images::{blocks_return, data_changed};
+use crate::volumes::images::blocks_return;
 
 /// Progress of the replacements in all slots of a service.
 pub(super) struct Rollout {
@@ -294,8 +294,8 @@ fn rollback(
 ) -> Result<Vec<Change>, Box<RolloutFault>> {
     let view = builder.view;
     let service = desired.service;
-    if let Some(volume) = service.previous_spec().and_then(|it| blocks_return(view, service, it)) {
-        return Err(Box::new(data_changed(service, &volume, service.spec.image())));
+    if let Some(fault) = service.previous_spec().and_then(|it| blocks_return(view, service, it)) {
+        return Err(Box::new(fault));
     }
     let refused = |why: String| Box::new(RolloutFault::RollbackRefused { why });
     let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start(builder, desired));

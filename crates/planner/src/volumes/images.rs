@@ -53,27 +53,37 @@ pub(crate) fn order_again(
         .then_some(Change::OrderImage(service.id))
 }
 
-/// The name of the volume, or the path of the host folder, that forbids an automatic return from the
-/// service's image to the `earlier` spec. `earlier` may belong to a pruned service.
+/// Why the service's data forbids an automatic return to the `earlier` spec, which may belong to a pruned
+/// service.
 pub(crate) fn blocks_return(
     view: &Snapshot,
     service: &Service,
     earlier: &ServiceSpec,
-) -> Option<String> {
+) -> Option<RolloutFault> {
     if let Some(volume) = changed_volume(view, service, earlier) {
-        return Some(volume.name().to_owned());
+        return Some(data_changed(service, volume.name(), service.spec.image()));
     }
     let data = unrecorded_data(view, service.id, earlier, &service.spec)?;
-    let image = service.spec.image();
-    let has_started = view.tasks_of_service(&service.id).any(|task| {
-        // A task that still pulls its image must not keep a mistyped tag from being rolled back.
-        task.spec().container().is_some_and(|it| it.image == image)
-            && task.may_have_started()
-            && (task.status.state >= TaskState::Ready || is_silent(view, task))
-    });
-    has_started.then(|| match data {
+    let image = started_since(view, service, earlier.image())?;
+    let name = match data {
         Data::Volume(name) | Data::Unmanaged(name) => name,
         Data::Path(path) => path.display().to_string(),
+    };
+    Some(data_changed(service, &name, image))
+}
+
+/// Another image that may have started since the service last had the `earlier` one. It may belong to a
+/// release that the current one has superseded.
+fn started_since<'v>(view: &'v Snapshot, service: &Service, earlier: &str) -> Option<&'v str> {
+    let last = service.revisions.iter().rfind(|it| is_same_image(it.spec.image(), earlier));
+    let since = last.map_or(0, |it| it.index);
+    view.tasks_of_service(&service.id).find_map(|task| {
+        let image = task.spec().container()?.image.as_str();
+        // A task that still pulls its image must not keep a mistyped tag from being rolled back.
+        let has_started = task.may_have_started()
+            && (task.status.state >= TaskState::Ready || is_silent(view, task));
+        let is_newer = task.spec_version() > since && !is_same_image(image, earlier);
+        (has_started && is_newer).then_some(image)
     })
 }
 

@@ -43,6 +43,38 @@ fn older_image_does_not_return_to_its_data_path_after_the_newer_one_has_started(
 }
 
 #[test]
+fn only_images_that_started_after_the_older_one_forbid_its_return() {
+    for is_superseded in [false, true] {
+        let (mut rig, nodes) = cluster();
+        for image in ["db:0", "db:1"] {
+            let image = rig.push(image, &["/data"], &[]);
+            rig.submit(&project("s", &image, "/srv/pg"), on(nodes[0]));
+            assert_eq!(rig.finish(), DeploymentState::Completed);
+        }
+        if is_superseded {
+            let image = rig.push("db:crash", &["/data"], &[]);
+            rig.submit(&project("s", &image, "/srv/pg"), on(nodes[0]));
+            let has_started = (0..60).any(|_| {
+                rig.pass(1);
+                !rig.started("db:crash").is_empty()
+            });
+            assert!(has_started);
+        }
+
+        let typo = rig.push("db:missing", &["/data"], &[]);
+        rig.submit(&project("s", &typo, "/srv/pg"), on(nodes[0]));
+        let state = rig.finish();
+
+        let expected = if is_superseded {
+            DeploymentState::NotRolledBack
+        } else {
+            DeploymentState::RolledBack
+        };
+        assert_eq!(state, expected);
+    }
+}
+
+#[test]
 fn replicas_may_not_share_a_nodes_copy_of_their_data_path() {
     for (mount, declared, expected) in [
         ("pg docker-rules", "/data", "refused"),
