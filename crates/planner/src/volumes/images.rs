@@ -64,6 +64,12 @@ pub(crate) fn blocks_return(
         return Some(data_changed(service, volume.name(), service.spec.image()));
     }
     let data = unrecorded_data(view, service.id, earlier, &service.spec)?;
+    // A service that already wrote beside the pruned one has not taken over its data.
+    let is_pruned = earlier.annotations.name != service.spec.annotations.name;
+    let writes = |spec: &ServiceSpec| written(view, service.id, spec).contains_key(&data);
+    if is_pruned && service.previous_spec().is_some_and(writes) {
+        return None;
+    }
     let image = started_since(view, service, earlier.image())?;
     let name = match data {
         Data::Volume(name) | Data::Unmanaged(name) => name,

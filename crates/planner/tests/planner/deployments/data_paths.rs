@@ -75,6 +75,29 @@ fn only_images_that_started_after_the_older_one_forbid_its_return() {
 }
 
 #[test]
+fn pruned_service_returns_to_its_folder_unless_a_new_service_has_taken_it() {
+    for had_neighbor in [false, true] {
+        let (mut rig, nodes) = cluster();
+        let other = |image: &str| {
+            let mut files = project("s", image, "/srv/pg");
+            files.services[0].spec.annotations.name = "s_other".to_owned();
+            files
+        };
+        let mut first = project("s", &rig.push("db:1", &["/data"], &[]), "/srv/pg");
+        if had_neighbor {
+            first.services.extend(other(&rig.push("tool:1", &[], &[])).services);
+        }
+        rig.submit(&first, on(nodes[0]));
+        assert_eq!(rig.finish(), DeploymentState::Completed);
+
+        let second = other(&rig.push("tool:crash", &[], &[]));
+        rig.submit(&second, on(nodes[0]));
+
+        assert_eq!(rig.finish() == DeploymentState::RolledBack, had_neighbor);
+    }
+}
+
+#[test]
 fn replicas_may_not_share_a_nodes_copy_of_their_data_path() {
     for (mount, declared, expected) in [
         ("pg docker-rules", "/data", "refused"),
