@@ -27,6 +27,8 @@ pub(crate) struct Clash<'v> {
     pub(crate) service: &'v Service,
     pub(crate) data: Data,
     rival: Rival<'v>,
+    /// Each node has its own copy, so only writers on one node clash.
+    is_per_node: bool,
 }
 
 enum Rival<'v> {
@@ -57,9 +59,14 @@ impl Clash<'_> {
                     Data::Unmanaged(_) => "name and the device",
                     Data::Volume(_) | Data::Path(_) => "name",
                 };
+                let per_node = if self.is_per_node {
+                    " in total or on each node (`max_replicas_per_node: 1`)"
+                } else {
+                    ""
+                };
                 format!(
-                    "keep one replica, mount it with `:ro` if they only read it, or give each \
-                     replica a new volume with {SLOT} in the {place}"
+                    "keep one replica{per_node}, mount it with `:ro` if they only read it, or give \
+                     each replica a new volume with {SLOT} in the {place}"
                 )
             }
             Rival::Service(other) => {
@@ -248,10 +255,11 @@ impl<'v> Instances<'v> {
             if write.tasks > 1 && !has_own_host {
                 rivals.push(Rival::Replicas(write.tasks));
             }
-            if !rivals.is_empty() && self.is_per_node(service, &data, write.slot) {
+            let is_per_node = !rivals.is_empty() && self.is_per_node(service, &data, write.slot);
+            if is_per_node {
                 rivals.retain(|it| self.may_share_data_path(service, &write, it));
             }
-            let clash = |rival| Clash { service, data: data.clone(), rival };
+            let clash = |rival| Clash { service, data: data.clone(), rival, is_per_node };
             clashes.extend(rivals.into_iter().map(clash));
         }
         clashes

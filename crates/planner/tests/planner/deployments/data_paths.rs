@@ -112,6 +112,7 @@ fn replicas_may_not_share_a_nodes_copy_of_their_data_path() {
         let plan = rig.plan(&project("s", &image, &format!("{mount} replicas=2")), on(nodes[0]));
 
         assert_eq!(verdict(&plan), expected, "{mount}, {declared}");
+        assert!(plan.err().is_none_or(|it| it.to_string().contains("max_replicas_per_node: 1")));
     }
 }
 
