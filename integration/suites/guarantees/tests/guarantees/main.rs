@@ -33,6 +33,7 @@ mod shrink;
 mod stack;
 mod stops;
 mod undo;
+mod unrecorded;
 mod violation;
 mod witnesses;
 mod writers;

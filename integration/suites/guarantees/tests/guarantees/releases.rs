@@ -10,7 +10,7 @@ use crate::service::Service;
 use crate::stack::Event;
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
-use crate::{images, within};
+use crate::{images, unrecorded, within};
 
 /// How long a claim may take to show: a slow start, a graceful stop, and a busy machine.
 pub(crate) const GRACE: Duration = Duration::from_secs(20);
@@ -407,11 +407,7 @@ impl Claim<'_> {
                 .lines()
                 .any(|it| it.contains(&full_name) && it.contains("not rolled back"))
             {
-                // Swarm can't see whether these files have changed.
-                if images::declares_store(&service["image"])
-                    && (is_folder(&wanted.store)
-                        || self.hosts.per_node_volumes().contains(&wanted.store))
-                {
+                if unrecorded::may_keep(self.hosts, self.event, previous, name) {
                     continue;
                 }
                 // The changes of another writer count too.
@@ -428,6 +424,9 @@ impl Claim<'_> {
                     return Err(self.violation("G5/kept-without-write", name));
                 }
                 continue;
+            }
+            if unrecorded::must_keep(self.hosts, self.event, self.earlier, previous, name) {
+                return Err(self.violation("G2/older-image", &format!("{name} was rolled back")));
             }
             self.check_replicas(name, service["replicas"].parse().unwrap())?;
             self.check_release(name, |it| with_code_before(undone, &wanted, it))?;
