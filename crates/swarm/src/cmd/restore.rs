@@ -63,7 +63,7 @@ pub(crate) struct Restore {
     /// Test the backup in an isolated swarm, which cannot affect the original
     #[arg(long, conflicts_with = "take_over")]
     drill: bool,
-    /// Also become the owner of the backup repository; the former swarm stops saving there
+    /// Also become the owner of the backup repository; the former cluster stops saving there
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
@@ -325,7 +325,7 @@ async fn settle_ownership(
              `swarm update --take-over`",
         )?,
         (true, false) if only_reads => out.warn(
-            "this cluster only reads the backup repository, and saves no backups; if the former swarm \
+            "this cluster only reads the backup repository, and saves no backups; if the former cluster \
              is gone, run `swarm update --take-over`",
         ),
         (false, true) => out.warn("--take-over has no effect: the cluster has no backup repository"),
