@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import socket
 import ssl
 import threading
@@ -104,6 +105,7 @@ class Receiver(ThreadingHTTPServer):
         self.url = f"http://{address}:{self.server_port}"
         self.posts = {"/all": [], "/faults": [], "/provider": []}
         self.faults = deque()
+        self.failovers = []
         self.last_heartbeat = 0
         self.last_claim = None
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -114,13 +116,22 @@ class Receiver(ThreadingHTTPServer):
             self.last_claim = text
             return False
         self.posts[path].append(text)
-        if path == "/faults" or "FAULT" in text:
+        if path == "/faults" and is_only_failover(text):
+            self.failovers.append(text)
+        elif path == "/faults" or "FAULT" in text:
             self.faults.append(text)
         return True
 
     def take_faults(self):
         """The faults that were alerted since the last call."""
         return [self.faults.popleft() for _ in range(len(self.faults))]
+
+
+def is_only_failover(alert):
+    """A failover that left writes behind also goes to a receiver of faults, with its cause."""
+    lines = alert.removeprefix("[faults] ").splitlines()
+    line = r"Fix: |(FAULT:|RESOLVED:|Still:|-) (node \w+ is down|volume shop_notes has failed over)"
+    return "has failed over" in alert and all(re.match(line, it) for it in lines)
 
 
 class Handler(BaseHTTPRequestHandler):

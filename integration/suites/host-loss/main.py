@@ -67,6 +67,12 @@ def play(cluster, specs, random, logs, figures, failures):
             faults = cluster.receiver.take_faults()
             require(not faults, f"faults were alerted: {faults}")
         cluster.eventually(cluster.check_whole)
+    with recorded(failures["alerts of failovers"]):
+        cluster.eventually(check_failovers_alerted, cluster.receiver, figures.get("SQLite, span of lost writes"))
+
+
+def check_failovers_alerted(receiver, failovers):
+    require(bool(receiver.failovers) == bool(failovers), f"failovers lost {failovers} s, and sent {receiver.failovers}")
 
 
 def table(figures):

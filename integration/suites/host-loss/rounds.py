@@ -47,6 +47,8 @@ class Round:
     def run(self, logs, failures, *, awaits_alert):
         """Returns the figures of the round. The host also returns after a failed check."""
         cluster = self.cluster
+        if awaits_alert:
+            cluster.eventually(self.check_resolved)
         earlier_alerts = len(cluster.receiver.posts["/all"])
         with visitors(cluster, logs, self.node) as (entry, direct):
             if self.release:
@@ -97,6 +99,11 @@ class Round:
     def check_noticed(self):
         nodes = self.cluster.rows("{{.Hostname}} {{.Status}}", "node", "ls")
         require([self.node, "Down"] in nodes, f"{self.node} is not down: {nodes}")
+
+    def check_resolved(self):
+        """A loss during an open incident sends no second warning."""
+        alerts = [it for it in self.cluster.receiver.posts["/all"] if f"node {self.node} is down" in it]
+        require(not alerts or alerts[-1].startswith("[all] RESOLVED"), f"not resolved: {alerts[-1:]}")
 
     def check_warned(self, earlier_alerts):
         alerts = self.cluster.receiver.posts["/all"][earlier_alerts:]
