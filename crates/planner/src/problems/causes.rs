@@ -107,7 +107,8 @@ impl<'v> Causes<'v> {
             self.readiness(service).filter(|_| symptom.kind == ProblemKind::RouteFailing);
         let needed = self.needed(service, symptom.kind).into_iter();
         let needed = needed.filter(|it| {
-            self.recent_loss(it).is_none_or(|(_, lost_at)| self.began_with(symptom, lost_at))
+            let losses = self.recent_losses(it);
+            losses.is_empty() || losses.iter().any(|(_, at)| self.began_with(symptom, *at))
         });
         let mut causes =
             own.chain(readiness).chain(needed.filter_map(|it| self.outage(it, service)));
@@ -184,7 +185,9 @@ impl<'v> Causes<'v> {
     }
 
     /// The node whose recent loss explains the symptom: it began at that time, and the service hasn't
-    /// changed since. Many compose files omit `depends_on`, so each service with data in the same stack
+    /// changed since. Of several, the latest loss counts.
+    ///
+    /// Many compose files omit `depends_on`, so each service with data in the same stack
     /// counts as needed.
     fn lost_node(&self, service: &'v Service, symptom: &Problem) -> Option<&'v Node> {
         let stack = service.spec.annotations.stack();
@@ -193,23 +196,22 @@ impl<'v> Causes<'v> {
         let stateful = stateful.filter_map(|it| self.view.service_by_name(it)).map(AsRef::as_ref);
         let suspects =
             iter::once(service).chain(self.needed(service, symptom.kind)).chain(stateful);
-        let mut losses = suspects.filter_map(|it| self.recent_loss(it));
-        let (node, _) = losses.find(|(_, lost_at)| {
+        let losses = suspects.flat_map(|it| self.recent_losses(it)).filter(|(_, lost_at)| {
             let is_unchanged = service.job.is_some() || service.meta.updated_at <= *lost_at;
             is_unchanged && self.began_with(symptom, *lost_at)
-        })?;
-        Some(node)
+        });
+        losses.max_by_key(|(_, lost_at)| *lost_at).map(|(node, _)| node)
     }
 
-    /// The node with which the service has lost a task, and the time of that loss. `None` once the service
-    /// has had time to recover.
-    fn recent_loss(&self, service: &'v Service) -> Option<(&'v Node, ClusterTime)> {
+    /// The nodes with which the service has lost a task, and the times of those losses. Empty once the
+    /// service has had time to recover.
+    fn recent_losses(&self, service: &'v Service) -> Vec<(&'v Node, ClusterTime)> {
         let now = self.observed.now;
         let tasks = || self.view.tasks_of_service(&service.id);
         let ran_until = |task: &Task, at: ClusterTime| {
             !task.status.state.is_terminal() || task.status.applied_at >= at
         };
-        tasks().find_map(|task| {
+        let losses = tasks().filter_map(|task| {
             let node = self.view.node(&task.node?)?.as_ref();
             if node.may_run_tasks() {
                 let returned_at =
@@ -226,7 +228,8 @@ impl<'v> Causes<'v> {
             let is_recent = now.since(lost_at) < RECOVERY_TIME
                 || self.volumes_of(service).any(|it| recent_switch(&it.volume, now).is_some());
             (ran_until(task, lost_at) && (waits_for_data || is_recent)).then_some((node, lost_at))
-        })
+        });
+        losses.collect()
     }
 
     fn volumes_of(&self, service: &'v Service) -> impl Iterator<Item = &'v VolumeStatus> {

@@ -243,6 +243,32 @@ fn returned_node_stays_the_cause_while_services_recover() {
 }
 
 #[test]
+fn second_loss_is_the_cause_and_not_the_node_that_has_returned() {
+    // Tasks are listed by their random ids, which other services shift.
+    for others in 0..6 {
+        let mut rig = Rig::new(3);
+        rig.world.set_history_limit(5);
+        for number in 0..others {
+            rig.service(&format!("other{number}"), 1, &[], |_| {});
+        }
+        let web = rig.service("web", 1, &[], route);
+        rig.run();
+        let first = rig.world.wanted_in(web, 1).node.unwrap();
+        rig.world.down(first);
+        rig.wait(30 * SECOND);
+        rig.run();
+        rig.up(rig.nodes.iter().position(|it| *it == first).unwrap());
+        rig.wait(70 * SECOND);
+
+        rig.world.down(rig.world.wanted_in(web, 1).node.unwrap());
+        rig.wait(SECOND);
+        fail_requests(&mut rig, web);
+
+        assert_eq!(root(&rig, RouteFailing).kind, NodeDown, "{others}");
+    }
+}
+
+#[test]
 fn returned_node_is_not_the_cause_of_a_service_that_has_given_up() {
     let mut rig = database();
     let web = web(&mut rig, |it| {
