@@ -58,7 +58,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.shows("doctor", "add the label swarm.volume.history");
     rig.set_label("swarm.volume.max-pause=60s");
     rig.set_label("swarm.backup.before=echo no dump; exit 3");
-    rig.refuses("volume backup pg", "exit code 3: no dump");
+    rig.refuses("volume backup pg", "exited with code 3: no dump");
     rig.shows("doctor", "the backup of volume pg failed");
     rig.set_label("swarm.backup.before=printf saved | tee /data/row /wal/row");
     rig.set_label("swarm.backup.keep=last=1");
