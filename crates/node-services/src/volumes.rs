@@ -311,10 +311,9 @@ fn to_proto(volume: Volume) -> v1::LocalVolume {
     }
 }
 
-/// Docker's text, with the ids that `docker ps` shows: scripts read them from it. A task gets its short id,
-/// because the advice names it.
+/// Docker's text, with the ids that `docker ps` shows: scripts read them from it.
 async fn in_use(local: &LocalNode, name: &str, users: &[String]) -> Status {
-    let shown = |id: &String| id.parse::<TaskId>().map_or_else(|_| id.clone(), |id| id.short_hex());
+    let shown = |id: &String| id.parse::<TaskId>().map_or_else(|_| id.clone(), |id| id.to_hex());
     let ids: Vec<String> = users.iter().map(shown).collect();
     let advice = task_advice(local, users).await.unwrap_or_default();
     Status::failed_precondition(format!(

@@ -143,7 +143,6 @@ fn volume_rm_names_the_ended_task_that_holds_the_volume() {
     let ran = node.swarm(&["volume", "rm", "s_data"]);
 
     assert!(ran.refusal().contains("stays in the history of service s_db"), "{ran}");
-    assert!(ran.refusal().split(' ').all(|word| word.len() < 64), "{ran}");
 }
 
 #[test]
