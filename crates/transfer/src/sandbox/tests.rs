@@ -85,7 +85,11 @@ fn mount_below_a_folder_is_read_only_too_and_no_mount_reaches_the_host() {
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         assert_eq!(runtime.block_on(sh(sandbox, script)), "old\n");
-        assert_eq!(mounts(), before);
+        // A mount disappears from this namespace too when another test removes its mount point.
+        let after = mounts();
+        let added = Vec::from_iter(after.lines().filter(|it| !before.contains(it)));
+        assert!(added.is_empty(), "{added:#?}");
+        assert_eq!(fs::read_to_string(below.join("file")).unwrap(), "old\n");
     };
     std::thread::scope(|scope| scope.spawn(test).join().unwrap());
 }
