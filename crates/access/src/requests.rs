@@ -37,12 +37,10 @@ pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
         .iter()
         .filter(|id| !addressed.contains(id))
         .try_for_each(|id| read_task(cx, id))?;
-    // The output of a fork may show its source's data.
-    let stacks = request.addresses.iter().map(|it| it.stack.clone());
-    for stack in
-        BTreeSet::from_iter(stacks.chain(request.tasks.iter().map(|id| cx.stack_of_task(id))))
-    {
-        let fork = cx.state.and_then(|state| state.fork_of(&stack));
+    // The output of a fork may show its source's data. Only the task tells, because it can outlive its
+    // stack's record. Nodes store no stack with a fork's log, so they refuse every address for it.
+    for task in request.tasks.iter().filter_map(|id| cx.template(id)) {
+        let fork = task.service_annotations.fields.fork.as_ref();
         fork.map_or(Ok(()), |it| cx.authorize(Action::Read(&it.source)))?;
     }
     let is_session = |it: &ContainerSpec| it.attached || it.target_task.is_some();

@@ -8,7 +8,7 @@ use swarm_proto::records::encode_object;
 use swarm_proto::shared::{TemplateReader, TemplateWriter};
 use swarm_proto::{field, v1};
 use swarm_types::fault::{Output, RolloutFault, TaskFault, TaskWarning};
-use swarm_types::fork::SOURCE_LABEL;
+use swarm_types::fork::{Fork, SOURCE_LABEL};
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::DeploymentFailure;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
@@ -155,6 +155,29 @@ fn logs_and_usage_of_removed_tasks_need_their_stack() {
         assert_eq!(passes("/swarm.v1.Tasks/Logs", logs(stack, vec![vec![1]])), is_allowed);
     }
     assert!(!passes("/swarm.v1.Tasks/Logs", logs("shop", vec![vec![1], vec![2]])));
+}
+
+#[test]
+fn logs_of_a_forks_task_need_its_source_whatever_has_the_name_now() {
+    // The fork `shop` is removed, and an ordinary stack has its name. One of its tasks is still stopping.
+    let world = World::new();
+    let mut template = (*world.task("shop_web").template).clone();
+    let fork = Fork { source: "bank".to_owned(), allows_outbound: false };
+    template.service_annotations.fields.fork = Some(fork);
+    let template = std::sync::Arc::new(template);
+    let tasks = vec![field::put_id(id::<swarm_types::TaskId>())];
+    let logs = v1::LogsRequest { tasks, ..Default::default() }.encode_to_vec();
+    let filter = call("/swarm.v1.Tasks/Logs").request.unwrap();
+    let only_fork = user(Role::Viewer, &["shop"]);
+    let both = user(Role::Viewer, &["shop", "bank"]);
+
+    for (node, state) in [("manager", Some(&world.0)), ("worker", None)] {
+        for (caller, expected) in [(&only_fork, "read stack bank"), (&both, "")] {
+            let cx = Context { caller, state, local_task: &|_| Some(template.clone()) };
+
+            assert_verdict(filter(&cx, &logs), expected, node);
+        }
+    }
 }
 
 #[test]

@@ -1,3 +1,4 @@
+use swarm_types::fork::Fork;
 use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{self, MountKind, VolumeOptions};
 use swarm_types::spec::task::{NetworkAttachmentConfig, Placement, TaskRuntime};
@@ -43,6 +44,18 @@ fn a_container_is_named_and_labelled_after_its_task() {
     assert_eq!(config.labels["tier"], "front");
     assert_eq!(grace(&config.labels), Duration::from_millis(1500));
     assert_eq!(grace(&BTreeMap::new()), Duration::from_secs(10));
+}
+
+#[test]
+fn log_of_a_fork_does_not_outlive_its_container() {
+    let ordinary = with_container(|_| {});
+    let mut forked = ordinary.clone();
+    let service = &mut std::sync::Arc::make_mut(&mut forked.template).service_annotations;
+    service.fields.fork = Some(Fork { source: "shop".to_owned(), allows_outbound: false });
+    let origin = |task: &Task| log_origin(task, task.spec().container().unwrap());
+
+    assert!(origin(&ordinary).is_some());
+    assert_eq!(origin(&forked), None);
 }
 
 #[test]
