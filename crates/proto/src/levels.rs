@@ -70,10 +70,16 @@ pub fn erased<T: Leveled>(level: u32, old: &T, new: &T) -> Option<String> {
 /// A group as managers of that level read it.
 ///
 /// Reports of nodes and the group's origin lose the fields that the level does not know. `None` if
-/// any other change has such fields: without them it would mean something else.
+/// any other change or a precondition has such fields: without them it would mean something else.
 #[must_use]
 pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
     let Some(schema) = older(level) else { return Some(group) };
+    for expect in &group.expect {
+        let bytes = v1::Expect::from(expect).encode_to_vec();
+        if schema.first_unknown("Expect", &bytes).is_some() {
+            return None;
+        }
+    }
     let mut changes = Vec::with_capacity(group.changes.len());
     let mut is_same = true;
     for change in &group.changes {
@@ -116,7 +122,7 @@ fn older(level: u32) -> Option<&'static Schema> {
 mod tests {
     use swarm_types::fault::NodeFault;
     use swarm_types::object::node::NodeDescription;
-    use swarm_types::{IdSource, NodeId, OpenSession, StopNotice};
+    use swarm_types::{Expect, Expected, IdSource, NodeId, ObjectId, OpenSession, StopNotice};
 
     use super::*;
 
@@ -165,6 +171,27 @@ mod tests {
         assert!(erased(1, &one, &two).is_some());
         assert_eq!(erased(1, &one, &edited), None);
         assert_eq!(erased(2, &one, &unset), None);
+    }
+
+    #[test]
+    fn newer_preconditions_wait_until_all_managers_know_them() {
+        let mut ids = IdSource::seeded(4);
+        let service = ObjectId::Service(ids.draw());
+        let volume = ObjectId::Volume(ids.draw());
+
+        for (object, what, is_known) in [
+            (service, Expected::Absent, true),
+            (service, Expected::Version(1), true),
+            (service, Expected::Idle, false),
+            (service, Expected::NoNewWriter(0), false),
+            (volume, Expected::Version(1), false),
+        ] {
+            let expect = vec![Expect { object, what }];
+            let guarded = Arc::new(Group { request: ids.draw(), expect, changes: Vec::new() });
+
+            assert_eq!(group_at(guarded.clone(), 1).is_some(), is_known, "{guarded:?}");
+            assert_eq!(group_at(guarded.clone(), LEVEL), Some(guarded));
+        }
     }
 
     #[test]
