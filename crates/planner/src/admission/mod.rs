@@ -48,7 +48,9 @@ use crate::deployment::{
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
-use crate::volumes::images::{order_again, release_warning, return_warning};
+use crate::volumes::images::{
+    order_again, release_warning, return_warning, unrecorded_return_warning,
+};
 use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
 
@@ -156,7 +158,7 @@ fn plan(
     submission: Submission,
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
-    let mut data_warning = None;
+    let mut data_warnings: Vec<String> = Vec::new();
     let is_manual_rollback = matches!(submission, Submission::RollBackService(..));
     let (object, what, changes) = match submission {
         Submission::Deploy(mut stack, options, origin) => {
@@ -202,7 +204,7 @@ fn plan(
             check_run(stored, &spec)?;
             let order = cx.policy.allow_older_image.then(|| order_again(cx.view, stored, &spec));
             if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
-                data_warning = release_warning(cx.view, stored, &spec);
+                data_warnings.extend(release_warning(cx.view, stored, &spec));
             }
             let change = if is_revival(cx.view, stored, &spec, cx.now) {
                 spec.task.force_update = spec.task.force_update.saturating_add(1);
@@ -215,8 +217,10 @@ fn plan(
         }
         Submission::RollBackService(id, version) => {
             let stored = service_at(cx.view, id, version)?;
-            data_warning =
-                stored.previous_spec().and_then(|it| return_warning(cx.view, stored, it));
+            if let Some(earlier) = stored.previous_spec() {
+                data_warnings.extend(return_warning(cx.view, stored, earlier));
+                data_warnings.extend(unrecorded_return_warning(cx.view, stored, earlier));
+            }
             let status = UpdateStatus::new(UpdateState::RollbackStarted, cx.now);
             let change = Change::RollbackService(id, Box::new(status));
             (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
@@ -227,7 +231,7 @@ fn plan(
     review
         .warnings
         .extend(effect.services().filter_map(|(old, new)| unwatched_warning(old, &new.spec)));
-    review.warnings.extend(data_warning);
+    review.warnings.extend(data_warnings);
     review.warnings.extend(effect.services().filter_map(|(_, new)| stays_stopped(new)));
     if let Some(conflict) = review.conflicts.into_iter().next() {
         return Err(Rejection::Conflict(conflict.message));

@@ -38,7 +38,7 @@ use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
 use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, newest, services_of, was_only_awaited};
-use crate::volumes::images::{order_again, return_warning, successor};
+use crate::volumes::images::{order_again, return_warning, successor, unrecorded_return_warning};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -130,9 +130,11 @@ pub(super) fn draft_resolved<'v>(
                 .warnings
                 .extend(spec.as_ref().and_then(|it| rollback_warning(view, it)));
         }
-        let warning =
-            present.zip(spec.as_ref()).and_then(|(it, spec)| return_warning(view, it, spec));
-        release.objects.warnings.extend(warning.filter(|_| !restores_data));
+        if let Some((present, spec)) = present.zip(spec.as_ref()) {
+            let warnings = &mut release.objects.warnings;
+            warnings.extend(return_warning(view, present, spec).filter(|_| !restores_data));
+            warnings.extend(unrecorded_return_warning(view, present, spec));
+        }
         release.changes.extend(order);
         let keeps_scale = earlier.keeps_scale;
         let failure_action = FailureAction::Continue;

@@ -63,6 +63,20 @@ pub(crate) fn blocks_return(
     if let Some(volume) = changed_volume(view, service, earlier) {
         return Some(data_changed(service, volume.name(), service.spec.image()));
     }
+    let (data, image) = started_on_unrecorded(view, service, earlier)?;
+    let name = match data {
+        Data::Volume(name) | Data::Unmanaged(name) => name,
+        Data::Path(path) => path.display().to_string(),
+    };
+    Some(data_changed(service, &name, image))
+}
+
+/// The [`unrecorded_data`] of the `earlier` spec, with another image that may have started on it since.
+fn started_on_unrecorded<'v>(
+    view: &'v Snapshot,
+    service: &Service,
+    earlier: &ServiceSpec,
+) -> Option<(Data, &'v str)> {
     let data = unrecorded_data(view, service.id, earlier, &service.spec)?;
     // A service that already wrote beside the pruned one has not taken over its data.
     let is_pruned = earlier.annotations.name != service.spec.annotations.name;
@@ -71,11 +85,7 @@ pub(crate) fn blocks_return(
         return None;
     }
     let image = started_since(view, service, earlier.image())?;
-    let name = match data {
-        Data::Volume(name) | Data::Unmanaged(name) => name,
-        Data::Path(path) => path.display().to_string(),
-    };
-    Some(data_changed(service, &name, image))
+    Some((data, image))
 }
 
 /// Another image that may have started since the service last had the `earlier` one. It may belong to a
@@ -251,6 +261,19 @@ pub(crate) fn return_warning(
     Some(format!(
         "service {} returns to an earlier image, but volume {name} keeps what the newer one \
          wrote{advice}",
+        service.spec.annotations.name
+    ))
+}
+
+/// As [`return_warning`], for storage without image records. Swarm cannot restore that, so it has no advice.
+pub(crate) fn unrecorded_return_warning(
+    view: &Snapshot,
+    service: &Service,
+    earlier: &ServiceSpec,
+) -> Option<String> {
+    let (data, _) = started_on_unrecorded(view, service, earlier)?;
+    Some(format!(
+        "service {} returns to an earlier image, but {data} keeps what the newer one wrote",
         service.spec.annotations.name
     ))
 }

@@ -43,6 +43,36 @@ fn older_image_does_not_return_to_its_data_path_after_the_newer_one_has_started(
 }
 
 #[test]
+fn manual_rollback_warns_if_the_newer_image_has_started_on_the_data_path() {
+    for (mount, declared, newer, data) in [
+        ("/srv/pg", "/data", "db:crash", Some("/srv/pg")),
+        ("/srv/pg", "/data", "db:2", Some("/srv/pg")),
+        ("pg device=/srv/pg", "/data", "db:crash", Some("volume pg")),
+        ("pg scope=per-node", "/data", "db:crash", Some("volume pg")),
+        ("/srv/uploads", "", "db:2", None),
+        ("/srv/pg folders=/data", "/data", "db:2", None),
+    ] {
+        let (mut rig, nodes) = cluster();
+        for name in ["db:1", newer] {
+            let image = rig.push(name, &Vec::from_iter(declared.split_whitespace()), &[]);
+            rig.submit(&project("s", &image, mount), on(nodes[0]));
+            rig.finish();
+        }
+        let db = rig.service("s_db");
+
+        let of_service = rig.admit(Submission::RollBackService(db.id, db.meta.spec_version));
+        let of_stack = rig.plan_rollback(RollbackTarget::Previous);
+
+        let start = "service s_db returns to an earlier image";
+        let expected = data.map(|it| format!("{start}, but {it} keeps what the newer one wrote"));
+        for plan in [of_service.unwrap(), of_stack.unwrap()] {
+            let warning = plan.warnings.into_iter().find(|it| it.starts_with(start));
+            assert_eq!(warning, expected, "{mount}, {newer}");
+        }
+    }
+}
+
+#[test]
 fn only_images_that_started_after_the_older_one_forbid_its_return() {
     for is_superseded in [false, true] {
         let (mut rig, nodes) = cluster();
