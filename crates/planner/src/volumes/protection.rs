@@ -103,7 +103,9 @@ pub(super) fn keep(volume: &Volume, labels: &mut BTreeMap<String, String>) -> Op
     // Each retention may keep backups that the other deletes, as `last=1` and `monthly=12` do.
     let current = old.retention.unwrap_or_default();
     let both = current.union(new.retention.unwrap_or_default());
-    if kept.contains(&Protection::Retention) && both != current {
+    let has_kept_rules = kept.contains(&Protection::Retention)
+        || kept.contains(&Protection::Schedule) && new.retention.is_some();
+    if has_kept_rules && both != current {
         labels.insert(BACKUP_KEEP_LABEL.to_owned(), both.to_string());
     }
     let names = Vec::from_iter(kept.into_iter().map(Protection::name)).join(", ");
