@@ -98,7 +98,14 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
     let mut effects = Vec::new();
     for old in view.volumes() {
         let Some(new) = after.volume_by_name(old.name()) else { continue };
-        for protection in Protection::dropped(old.policy(), new.policy()) {
+        let policy = old.policy();
+        // The default retention protects nothing on a volume without backups.
+        let has_retention = policy.retention.is_some()
+            || policy.schedule.is_some()
+            || old.activity.last_backup.is_some();
+        let mut dropped = Protection::dropped(policy, new.policy());
+        dropped.retain(|it| has_retention || *it != Protection::Retention);
+        for protection in dropped {
             let user = users_of(after, old.name(), old.slot).into_iter().next();
             effects.push(DataEffect {
                 kind: DataEffectKind::Unprotected,

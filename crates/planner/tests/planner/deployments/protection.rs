@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use swarm_types::Volume;
 use swarm_types::object::deployment::DataEffectKind::Unprotected;
+use swarm_types::object::volume_operation::BackupRecord;
 use swarm_types::spec::mount::VolumeOptions;
+use swarm_types::{Timestamp, Volume};
 
 use super::writers::writer;
 use super::*;
@@ -95,6 +96,26 @@ fn manual_rollback_keeps_each_protection_and_returns_other_labels() {
             assert!(plan.warnings.iter().any(|it| it.starts_with(&notice)), "{:?}", plan.warnings);
             assert!(plan.data_effects.iter().all(|it| it.kind != Unprotected), "{kept}");
         }
+    }
+}
+
+#[test]
+fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
+    for has_backup in [false, true] {
+        let mut rig = Rig::with_disk();
+        rig.deploy(&stack([labeled_db("db:1", "")]));
+        if has_backup {
+            let Volume { id, mut activity, .. } = pg(&rig);
+            let snapshot = "a".repeat(64);
+            activity.last_backup =
+                Some(BackupRecord { snapshot, taken_at: Timestamp(1), is_partial: false });
+            rig.world.change(Change::SetVolumeActivity(id, Box::new(activity)));
+        }
+
+        let files = stack([labeled_db("db:1", "backup.schedule=@daily backup.keep=daily=14")]);
+        let plan = rig.plan(&files, DeployOptions::default()).unwrap();
+
+        assert_eq!(plan.data_effects.iter().any(|it| it.kind == Unprotected), has_backup);
     }
 }
 
