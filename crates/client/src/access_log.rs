@@ -22,8 +22,10 @@ impl Client {
     ) -> BoxFuture<'_, Result<AccessLog<'_>, ClientError>> {
         Box::pin(async move {
             let mut service = self.task_service();
-            let stream = self.call_once(service.access_log(request), CALL_DEADLINE).await?;
-            Ok(stream.map(|it| it.map_err(|status| ClientError::of(&self.target, status))).boxed())
+            let stream = self.read_once(service.access_log(request), CALL_DEADLINE).await?;
+            Ok(stream
+                .map(|it| it.map_err(|status| ClientError::of_read(&self.target, status)))
+                .boxed())
         })
     }
 }

@@ -5,7 +5,7 @@ use swarm_proto::{field, v1};
 use swarm_types::Sensitive;
 use swarm_types::object::alert::{Alert, AlertKind};
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{answer, request_id};
 use crate::{Answer, CALL_DEADLINE, Client, ClientError, Consistency};
 
@@ -46,7 +46,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<Alert>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListAlertsRequest { stale: consistency == Consistency::Stale };
-            let listed = call!(self.control().list_alerts(request))?;
+            let listed = read!(self.control().list_alerts(request))?;
             let alerts: Result<Vec<Alert>, _> =
                 listed.alerts.into_iter().map(Alert::try_from).collect();
             let value = alerts.map_err(|error| self.unreadable(error))?;

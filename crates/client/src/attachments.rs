@@ -5,7 +5,7 @@ use swarm_proto::v1;
 use swarm_proto::v1::attachments_client::AttachmentsClient;
 use swarm_types::spec::service::PortConfig;
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::transport::Transport;
 use crate::{Client, ClientError};
 
@@ -134,7 +134,7 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn attachments(&self) -> BoxFuture<'_, Result<Vec<Attachment>, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.attachment_service().list(v1::ListAttachmentsRequest {}))?;
+            let answer = read!(self.attachment_service().list(v1::ListAttachmentsRequest {}))?;
             Ok(answer.attachments.into_iter().map(Attachment::from).collect())
         })
     }

@@ -60,6 +60,6 @@ impl Client {
             log.entries = entries.into_values().collect();
             Ok(Response::new(log))
         };
-        Box::pin(self.call_once(read, DEADLINE))
+        Box::pin(self.read_once(read, DEADLINE))
     }
 }

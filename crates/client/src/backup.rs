@@ -31,7 +31,7 @@ impl Backup {
     /// [`ClientError::Interrupted`] or [`ClientError::Refused`]. The backup is incomplete then.
     pub async fn next(&mut self) -> Result<Option<Sensitive>, ClientError> {
         let message = self.stream.message().await;
-        let message = message.map_err(|status| ClientError::of(&self.target, status))?;
+        let message = message.map_err(|status| ClientError::of_read(&self.target, status))?;
         let records = message.and_then(|message| message.records);
         Ok(records.map(|mut records| Sensitive::new(std::mem::take(&mut records.value))))
     }
@@ -65,7 +65,7 @@ impl Client {
     pub fn backup(&self) -> BoxFuture<'_, Result<Backup, ClientError>> {
         Box::pin(async move {
             let mut local = self.local();
-            let stream = self.call_once(local.backup(v1::BackupRequest {}), CALL_DEADLINE).await?;
+            let stream = self.read_once(local.backup(v1::BackupRequest {}), CALL_DEADLINE).await?;
             Ok(Backup { stream, target: self.target.clone() })
         })
     }

@@ -150,7 +150,7 @@ impl Client {
     pub fn build_info(&self) -> BoxFuture<'_, Result<v1::BuildInfoResponse, ClientError>> {
         Box::pin(async move {
             let mut store = self.image_store();
-            self.call_once(store.build_info(v1::BuildInfoRequest {}), crate::CALL_DEADLINE).await
+            self.read_once(store.build_info(v1::BuildInfoRequest {}), crate::CALL_DEADLINE).await
         })
     }
 
@@ -163,7 +163,7 @@ impl Client {
         Box::pin(async move {
             let mut store = self.image_store();
             let request = v1::BuildCacheRequest { prune: false };
-            Ok(self.call_once(store.build_cache(request), CACHE_DEADLINE).await?.size_bytes)
+            Ok(self.read_once(store.build_cache(request), CACHE_DEADLINE).await?.size_bytes)
         })
     }
 

@@ -41,7 +41,7 @@ impl Client {
                 v1::CheckNodeRequest { node, managers: managers.to_vec(), ..Default::default() };
             let mut tasks = self.task_service();
             let begun = Instant::now();
-            let found = self.call_once(tasks.check_node(request), CHECK_DEADLINE).await?;
+            let found = self.read_once(tasks.check_node(request), CHECK_DEADLINE).await?;
             let on_the_way = begun.elapsed().saturating_sub(Duration::from_nanos(found.took_ns));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
@@ -65,7 +65,7 @@ impl Client {
             let request =
                 v1::CheckNodeRequest { node, encryption: Some(probe), ..Default::default() };
             let mut tasks = self.task_service();
-            self.call_once(tasks.check_node(request), CHECK_DEADLINE).await
+            self.read_once(tasks.check_node(request), CHECK_DEADLINE).await
         })
     }
 
@@ -79,7 +79,7 @@ impl Client {
         Box::pin(async move {
             let request = v1::CheckNodeRequest { runs_trials: true, ..Default::default() };
             let mut tasks = self.task_service();
-            self.call_once(tasks.check_node(request), TRIALS_DEADLINE).await
+            self.read_once(tasks.check_node(request), TRIALS_DEADLINE).await
         })
     }
 }

@@ -10,7 +10,7 @@ use swarm_types::object::node::TlsInfo;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::{ClusterId, Meta, Sensitive};
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::request_id;
 use crate::{Client, ClientError, Consistency};
 
@@ -70,7 +70,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<ClusterSettings, ClientError>> {
         Box::pin(async move {
             let request = v1::GetClusterRequest { stale: consistency == Consistency::Stale };
-            let answer = call!(self.control().get_cluster(request))?;
+            let answer = read!(self.control().get_cluster(request))?;
             let cluster = answer.cluster.unwrap_or_default();
             read(cluster).map_err(|error| self.unreadable(error))
         })
@@ -104,7 +104,7 @@ impl Client {
     /// [`ClientError::Refused`] for a remote user without a leader.
     pub fn unlock_key(&self) -> BoxFuture<'_, Result<(Sensitive, Vec<String>), ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.control().get_unlock_key(v1::GetUnlockKeyRequest::default()))?;
+            let answer = read!(self.control().get_unlock_key(v1::GetUnlockKeyRequest::default()))?;
             let key = field::part(answer.key, "key").map_err(|error| self.unreadable(error))?;
             Ok((key, answer.warnings))
         })
@@ -116,7 +116,7 @@ impl Client {
     pub fn wait_for_key_files(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let request = v1::GetUnlockKeyRequest { wait_for_managers: true };
-            match call!(self.control().get_unlock_key(request)) {
+            match read!(self.control().get_unlock_key(request)) {
                 Ok(answer) => answer.warnings,
                 Err(error) => vec![format!(
                     "keep any previous unlock key, because the managers have not confirmed the change: {error}"
@@ -158,7 +158,7 @@ impl Client {
     /// [`ClientError::Refused`] if the cluster never had a backup repository.
     pub fn backup_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.control().get_backup_key(v1::GetBackupKeyRequest {}))?;
+            let answer = read!(self.control().get_backup_key(v1::GetBackupKeyRequest {}))?;
             field::part(answer.key, "key").map_err(|error| self.unreadable(error))
         })
     }

@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::Operation;
 use swarm_types::text::{decimal_size, human_duration};
 use swarm_types::{Node, NodeId, Volume, VolumeId};
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{answer, request_id};
 use crate::{Answer, Client, ClientError, Consistency, VolumeState};
 
@@ -224,7 +224,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<ClusterVolume>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListVolumesRequest { stale: consistency == Consistency::Stale };
-            let listed = call!(self.control().list_volumes(request))?;
+            let listed = read!(self.control().list_volumes(request))?;
             let volumes: Result<Vec<_>, _> =
                 listed.volumes.into_iter().map(ClusterVolume::try_from).collect();
             let volumes = volumes.map_err(|error| self.unreadable(error))?;

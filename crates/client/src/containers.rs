@@ -94,9 +94,9 @@ impl ContainerEnd {
 
     async fn next(&mut self) -> Result<v1::WaitResponse, ClientError> {
         let message = self.stream.message().await;
-        let message = message.map_err(|status| ClientError::of(&self.target, status))?;
+        let message = message.map_err(|status| ClientError::of_read(&self.target, status))?;
         let ended = || Status::unavailable("the daemon stops");
-        message.ok_or_else(ended).map_err(|status| ClientError::of(&self.target, status))
+        message.ok_or_else(ended).map_err(|status| ClientError::of_read(&self.target, status))
     }
 }
 
@@ -237,7 +237,7 @@ impl Client {
                 condition: condition.into(),
             };
             let mut service = self.container_service();
-            let stream = self.call_once(service.wait(request), CALL_DEADLINE).await?;
+            let stream = self.read_once(service.wait(request), CALL_DEADLINE).await?;
             let mut end = ContainerEnd { stream, target: self.target.clone() };
             end.next().await?;
             Ok(end)

@@ -6,6 +6,8 @@ use swarm_proto::{DecodeError, RefusalCode};
 use swarm_types::text::nearest_name;
 use tonic::{Code, Status};
 
+use crate::retry::Effect;
+
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -29,16 +31,15 @@ pub enum ClientError {
         /// The server's address.
         target: String,
     },
-    /// The connection broke before the answer arrived. The change may have happened.
-    #[error(
-        "the connection to {target} broke before the answer: {reason}; check whether the change \
-         was applied before you repeat it"
-    )]
+    /// The connection broke before the answer arrived. A change may have happened.
+    #[error("the connection to {target} broke before the answer: {reason}; {advice}")]
     Interrupted {
         /// The server's address.
         target: String,
         /// The transport error.
         reason: String,
+        /// What to do, which differs between changes and reads.
+        advice: &'static str,
     },
     /// No object has that id, name or start of an id.
     #[error("no such {kind}: {name}{}", .similar.as_ref().map_or_else(String::new, |it| format!("; did you mean {it}?")))]
@@ -181,7 +182,17 @@ impl ClientError {
         }
     }
 
+    /// The error of a call that may change something.
     pub(crate) fn of(target: &str, status: Status) -> Self {
+        Self::of_call(target, status, Effect::Change)
+    }
+
+    /// The error of a call that changes nothing.
+    pub(crate) fn of_read(target: &str, status: Status) -> Self {
+        Self::of_call(target, status, Effect::Read)
+    }
+
+    pub(crate) fn of_call(target: &str, status: Status, effect: Effect) -> Self {
         // The error of a remote connection has its own advice.
         let remote = io_source(&status).and_then(|it| it.get_ref()?.downcast_ref::<RemoteError>());
         if let Some(error) = remote {
@@ -197,7 +208,9 @@ impl ClientError {
                 Self::Forbidden { target }
             }
             Some(Broken { reason, connected: false }) => Self::Unreachable { target, reason },
-            Some(Broken { reason, connected: true }) => Self::Interrupted { target, reason },
+            Some(Broken { reason, connected: true }) => {
+                Self::Interrupted { target, reason, advice: effect.advice() }
+            }
             // A server answers like this if it does not know the call.
             None if status.message().is_empty() => {
                 let text = format!(

@@ -33,7 +33,7 @@ impl Client {
             let path = path.to_owned();
             let mut service = self.file_service();
             let call = service.stat(v1::StatFileRequest { container, path });
-            let answer = self.call_once(call, CALL_DEADLINE).await?;
+            let answer = self.read_once(call, CALL_DEADLINE).await?;
             Ok(answer.stat.unwrap_or_default())
         })
     }
@@ -54,8 +54,8 @@ impl Client {
             let path = path.map(str::to_owned);
             let mut service = self.file_service();
             let call = service.read(v1::ReadFilesRequest { container, path });
-            let mut stream = self.call_once(call, CALL_DEADLINE).await?;
-            let failed = |status| ClientError::of(&self.target, status);
+            let mut stream = self.read_once(call, CALL_DEADLINE).await?;
+            let failed = |status| ClientError::of_read(&self.target, status);
             let first = stream.message().await.map_err(failed)?.and_then(|it| it.part);
             let Some(Received::Stat(stat)) = first else {
                 return Err(failed(Status::data_loss("the tar does not begin with its file")));
@@ -110,7 +110,7 @@ impl Client {
             let mut service = self.file_service();
             // No deadline: the container may have many files.
             let changes = service.changes(v1::FileChangesRequest { container }).await;
-            let changes = changes.map_err(|status| ClientError::of(&self.target, status))?;
+            let changes = changes.map_err(|status| ClientError::of_read(&self.target, status))?;
             Ok(changes.into_inner().changes)
         })
     }
@@ -126,7 +126,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<v1::ContainerSizeResponse, ClientError>> {
         Box::pin(async move {
             let request = v1::ContainerSizeRequest { container: field::put_id(container) };
-            self.call_once(self.file_service().size(request), CALL_DEADLINE).await
+            self.read_once(self.file_service().size(request), CALL_DEADLINE).await
         })
     }
 

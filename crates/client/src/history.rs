@@ -5,7 +5,7 @@ use swarm_proto::records::decode_object;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::{Object, PastChange};
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::services::answer;
 use crate::{Answer, Client, ClientError, Consistency};
 
@@ -49,7 +49,7 @@ impl Client {
                 stack: stack.to_owned(),
                 object: object.to_owned(),
             };
-            let listed = call!(self.control().list_history(request))?;
+            let listed = read!(self.control().list_history(request))?;
             let entries: Result<Vec<_>, _> = listed.entries.into_iter().map(read).collect();
             let entries = entries.map_err(|error| self.unreadable(error))?;
             Ok(answer(entries, listed.applied_index, listed.age_ms))

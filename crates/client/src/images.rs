@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use v1::load_request::{Header, Import, OmittedMember, Part};
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::tar::{Tar, download, upload};
 use crate::transport::{Transport, finish};
 use crate::{CALL_DEADLINE, Client, ClientError};
@@ -278,7 +278,7 @@ impl Client {
         reference: &str,
     ) -> Result<v1::InspectImageResponse, ClientError> {
         let request = v1::InspectImageRequest { reference: reference.to_owned() };
-        let answer = call!(self.image_store().inspect(request))?;
+        let answer = read!(self.image_store().inspect(request))?;
         Ok(answer)
     }
 
@@ -297,7 +297,7 @@ impl Client {
             registry_auth: Some(auth.into()),
         };
         let mut store = self.image_store();
-        Ok(self.call_once(store.list_tags(request), CALL_DEADLINE).await?.tags)
+        Ok(self.read_once(store.list_tags(request), CALL_DEADLINE).await?.tags)
     }
 
     /// Adds a name to an image. If another image has this name, it loses it.
@@ -330,7 +330,7 @@ impl Client {
         Box::pin(async move {
             let request = v1::SaveImagesRequest { references: references.to_vec() };
             let mut store = self.direct_image_store();
-            let stream = self.call_once(store.save(request), CALL_DEADLINE).await?;
+            let stream = self.read_once(store.save(request), CALL_DEADLINE).await?;
             Ok(download(stream, &self.target, |message| message.chunk))
         })
     }
@@ -400,7 +400,7 @@ impl Client {
     }
 
     async fn list_images(&self, request: v1::ListImagesRequest) -> Result<Vec<Image>, ClientError> {
-        let answer = call!(self.direct_image_store().list(request))?;
+        let answer = read!(self.direct_image_store().list(request))?;
         Ok(answer.images.into_iter().map(Image::from).collect())
     }
 }

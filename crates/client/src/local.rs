@@ -12,7 +12,7 @@ use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::node::{Availability, NodeRole};
 use swarm_types::{ClusterId, NodeId, Sensitive};
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::request_id;
 use crate::transport::Transport;
 use crate::{Client, ClientError, MAX_ANSWER};
@@ -351,7 +351,7 @@ impl Client {
     pub fn join_token(&self, role: NodeRole) -> BoxFuture<'_, Result<JoinToken, ClientError>> {
         Box::pin(async move {
             let request = v1::GetJoinTokenRequest { role: field::put_word(role) };
-            let answer = call!(self.control().get_join_token(request))?;
+            let answer = read!(self.control().get_join_token(request))?;
             read_token(answer).map_err(|error| self.unreadable(error))
         })
     }

@@ -23,7 +23,9 @@ impl LocalEvents {
     /// [`ClientError::Interrupted`] or [`ClientError::Refused`] if the daemon stopped.
     pub async fn next(&mut self) -> Result<Option<Vec<v1::LocalEvent>>, ClientError> {
         let message = self.stream.message().await;
-        Ok(message.map_err(|status| ClientError::of(&self.target, status))?.map(|it| it.events))
+        Ok(message
+            .map_err(|status| ClientError::of_read(&self.target, status))?
+            .map(|it| it.events))
     }
 }
 
@@ -44,7 +46,7 @@ impl Client {
                 EventsClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER);
             let follow = until.is_none_or(|it| it > Timestamp::now());
             let request = v1::ListLocalEventsRequest { since_ns: since.map(|it| it.0), follow };
-            let stream = self.call_once(service.list(request), CALL_DEADLINE).await?;
+            let stream = self.read_once(service.list(request), CALL_DEADLINE).await?;
             let mut events = LocalEvents { stream, target: self.target.clone() };
             let past = events.next().await?.unwrap_or_default();
             Ok((past, events))

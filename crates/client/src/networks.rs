@@ -6,7 +6,7 @@ use swarm_types::spec::network::NetworkSpec;
 use swarm_types::{Network, NetworkId};
 
 use crate::resolve::pick;
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{answer, request_id};
 use crate::{Answer, CALL_DEADLINE, Client, ClientError, Consistency};
 
@@ -50,7 +50,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<Network>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListNetworksRequest { stale: consistency == Consistency::Stale };
-            let listed = call!(self.control().list_networks(request))?;
+            let listed = read!(self.control().list_networks(request))?;
             let networks: Result<Vec<Network>, _> =
                 listed.networks.into_iter().map(Network::try_from).collect();
             let value = networks.map_err(|error| self.unreadable(error))?;
@@ -81,7 +81,7 @@ impl Client {
                 id: field::put_id(found.id),
                 stale: consistency == Consistency::Stale,
             };
-            let got = call!(self.control().get_network(request))?;
+            let got = read!(self.control().get_network(request))?;
             let network =
                 field::part(got.network, "network").map_err(|error| self.unreadable(error))?;
             Ok(answer(network, got.applied_index, got.age_ms))
@@ -128,7 +128,7 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn local_networks(&self) -> BoxFuture<'_, Result<Vec<Network>, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest::default()))?;
+            let answer = read!(self.local().networks(v1::ListLocalNetworksRequest::default()))?;
             let networks = answer.networks.into_iter().map(Network::try_from);
             let networks = networks.collect::<Result<_, _>>();
             networks.map_err(|error| self.unreadable(error))
@@ -142,7 +142,7 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn bridge_networks(&self) -> BoxFuture<'_, Result<Vec<Network>, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest::default()))?;
+            let answer = read!(self.local().networks(v1::ListLocalNetworksRequest::default()))?;
             let networks = answer.local.into_iter().map(Network::try_from);
             networks.collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
         })

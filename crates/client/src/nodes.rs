@@ -11,7 +11,7 @@ use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{Node, NodeId, TaskId};
 
 use crate::resolve;
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{self, request_id};
 use crate::{Answer, Client, ClientError, Consistency};
 
@@ -146,7 +146,7 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn managers(&self) -> BoxFuture<'_, Result<Managers, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.control().list_nodes(v1::ListNodesRequest { stale: true }))?;
+            let answer = read!(self.control().list_nodes(v1::ListNodesRequest { stale: true }))?;
             managers(answer).map_err(|error| self.unreadable(error))
         })
     }
@@ -217,7 +217,7 @@ impl Client {
     pub fn moves(&self, consistency: Consistency) -> BoxFuture<'_, Result<Moves, ClientError>> {
         Box::pin(async move {
             let request = v1::ListMovesRequest { stale: consistency == Consistency::Stale };
-            let answer = call!(self.control().list_moves(request))?;
+            let answer = read!(self.control().list_moves(request))?;
             let read = |it: v1::TaskMove| TaskMove {
                 task: it.name,
                 from: it.from,
@@ -245,7 +245,7 @@ impl Client {
         Box::pin(async move {
             let stale = consistency == Consistency::Stale;
             let request = v1::ExplainTaskRequest { id: field::put_id(task), stale };
-            let answer = call!(self.control().explain_task(request))?;
+            let answer = read!(self.control().explain_task(request))?;
             let verdicts: Result<Vec<_>, _> = answer.nodes.into_iter().map(verdict).collect();
             let verdicts = verdicts.map_err(|error| self.unreadable(error))?;
             Ok(services::answer(verdicts, answer.applied_index, answer.age_ms))

@@ -10,7 +10,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Config, Payload, Secret, Service};
 
 use crate::resolve::pick;
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{answer, request_id};
 use crate::{Answer, Client, ClientError, Consistency};
 
@@ -74,7 +74,7 @@ macro_rules! payload_api {
             fn list(client: &Client, consistency: Consistency) -> Call<'_, Answer<Vec<Self>>> {
                 Box::pin(async move {
                     let request = v1::$List { stale: consistency == Consistency::Stale };
-                    let listed = call!(client.control().$list(request))?;
+                    let listed = read!(client.control().$list(request))?;
                     let all: Result<Vec<Self>, _> =
                         listed.$all.into_iter().map(Self::try_from).collect();
                     let all = all.map_err(|error| client.unreadable(error))?;
@@ -90,7 +90,7 @@ macro_rules! payload_api {
                 Box::pin(async move {
                     let stale = consistency == Consistency::Stale;
                     let request = v1::$Get { id: field::put_id(id), stale };
-                    let found = call!(client.control().$get(request))?;
+                    let found = read!(client.control().$get(request))?;
                     let value = field::part(found.$one, Self::KIND);
                     let value = value.map_err(|error| client.unreadable(error))?;
                     Ok(answer(value, found.applied_index, found.age_ms))

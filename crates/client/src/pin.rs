@@ -91,7 +91,7 @@ impl Client {
             let request = v1::ResolveRequest { reference: reference.to_owned(), registry_auth };
             // Do not repeat the call if the registry does not answer.
             let mut store = self.image_store();
-            let answer = self.call_once(store.resolve(request), RESOLVE_DEADLINE).await?;
+            let answer = self.read_once(store.resolve(request), RESOLVE_DEADLINE).await?;
             let platforms: Result<_, _> =
                 answer.platforms.into_iter().map(Platform::try_from).collect();
             let platforms = platforms.map_err(|error| self.unreadable(error))?;
@@ -178,7 +178,7 @@ impl Client {
         Box::pin(async move {
             let mut store = self.image_store();
             let call = store.list_copies(v1::ListCopiesRequest {});
-            Ok(self.call_once(call, RESOLVE_DEADLINE).await?.images)
+            Ok(self.read_once(call, RESOLVE_DEADLINE).await?.images)
         })
     }
 

@@ -6,7 +6,7 @@ use swarm_types::NodeId;
 use swarm_types::forecast::Forecast;
 use swarm_types::problem::Problem;
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::{Client, ClientError};
 
 impl Client {
@@ -18,7 +18,7 @@ impl Client {
     pub fn forecast_loss(&self, node: NodeId) -> BoxFuture<'_, Result<Forecast, ClientError>> {
         Box::pin(async move {
             let request = v1::ForecastLossRequest { node: field::put_id(node) };
-            let answer = call!(self.control().forecast_loss(request))?;
+            let answer = read!(self.control().forecast_loss(request))?;
             field::part(answer.forecast, "forecast").map_err(|error| self.unreadable(error))
         })
     }
@@ -31,7 +31,7 @@ impl Client {
     pub fn problems(&self) -> BoxFuture<'_, Result<Vec<Problem>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListProblemsRequest {};
-            let listed = call!(self.control().list_problems(request))?;
+            let listed = read!(self.control().list_problems(request))?;
             let problems: Result<Vec<Problem>, _> =
                 listed.problems.into_iter().map(Problem::try_from).collect();
             problems.map_err(|error| self.unreadable(error))

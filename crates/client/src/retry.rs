@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status};
 
 use crate::error::broken;
-use crate::{CALL_DEADLINE, Client, ClientError};
+use crate::{CALL_DEADLINE, Client, ClientError, WriteMode};
 
 /// How long a node may take for data that needs no manager. The slowest part is `runc --version`,
 /// with a limit of 10 s.
@@ -24,20 +24,55 @@ const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a broken connection.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
+/// What a call does to the cluster or the node. It decides the advice after a lost answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    /// It leaves no change behind.
+    Read,
+    /// It may change something.
+    Change,
+}
+
+impl Effect {
+    pub(crate) const fn advice(self) -> &'static str {
+        match self {
+            Self::Read => "try again",
+            Self::Change => "check whether the change was applied before you repeat it",
+        }
+    }
+}
+
+impl From<WriteMode> for Effect {
+    fn from(mode: WriteMode) -> Self {
+        if mode == WriteMode::DryRun { Self::Read } else { Self::Change }
+    }
+}
+
 /// Makes a call such as `self.control().create_config(request)` through [`Client::call`]. This is a
-/// macro because each method has its own types.
+/// macro because each method has its own types. The call is a change, unless an [`Effect`] follows.
 macro_rules! call {
-    ($client:ident.$service:ident().$method:ident($request:expr)) => {{
+    ($client:ident.$service:ident().$method:ident($request:expr)) => {
+        $crate::retry::call!($client.$service().$method($request), $crate::retry::Effect::Change)
+    };
+    ($client:ident.$service:ident().$method:ident($request:expr), $effect:expr) => {{
         let request = $request;
         let attempt = || {
             let mut service = $client.$service();
             let request = $client.request(request.clone());
             async move { service.$method(request).await }
         };
-        $client.call(attempt).await
+        $client.call($effect, attempt).await
     }};
 }
 pub(crate) use call;
+
+/// As `call!`, for a call that changes nothing.
+macro_rules! read {
+    ($client:ident.$service:ident().$method:ident($request:expr)) => {
+        $crate::retry::call!($client.$service().$method($request), $crate::retry::Effect::Read)
+    };
+}
+pub(crate) use read;
 
 /// The failed attempts of a call.
 #[derive(Default)]
@@ -55,6 +90,7 @@ impl Client {
     /// election, attempts within [`ELECTION_WAIT_TIMEOUT`] do not count.
     pub(crate) async fn call<T: Send, F>(
         &self,
+        effect: Effect,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, ClientError>
     where
@@ -67,7 +103,7 @@ impl Client {
                 Some(Err(status)) => Some(status),
                 None => None,
             };
-            self.wait_for_retry(&mut failures, status).await?;
+            self.wait_for_retry(effect, &mut failures, status).await?;
         }
     }
 
@@ -75,26 +111,27 @@ impl Client {
     /// after a timeout.
     async fn wait_for_retry(
         &self,
+        effect: Effect,
         failures: &mut Failures,
         status: Option<Status>,
     ) -> Result<(), ClientError> {
         if failures.count + 1 >= MAX_ATTEMPTS {
-            let last = status.unwrap_or_else(|| unanswered(CALL_DEADLINE));
-            return Err(self.given_up(last, failures.interrupted.take()));
+            let last = status.unwrap_or_else(|| unanswered(CALL_DEADLINE, effect));
+            return Err(self.given_up(effect, last, failures.interrupted.take()));
         }
         // Do not retry after a timeout: the next call would time out too.
         let Some(status) = status else {
-            return Err(ClientError::of(&self.target, unanswered(CALL_DEADLINE)));
+            return Err(ClientError::of(&self.target, unanswered(CALL_DEADLINE, effect)));
         };
         let gone = failures.interrupted.is_some() && broken(&status).is_some();
         let Some(pause) = pause(&status).or(gone.then_some(RECONNECT_DELAY)) else {
-            return Err(self.given_up(status, failures.interrupted.take()));
+            return Err(self.given_up(effect, status, failures.interrupted.take()));
         };
         if nobody_took(&status) {
             let now = Instant::now();
             if now + pause >= *failures.election_deadline.get_or_insert(now + ELECTION_WAIT_TIMEOUT)
             {
-                return Err(self.given_up(status, failures.interrupted.take()));
+                return Err(self.given_up(effect, status, failures.interrupted.take()));
             }
         } else {
             failures.count += 1;
@@ -116,7 +153,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        within(ANSWER_DEADLINE, self.call(attempt)).await.unwrap_or_else(|| {
+        within(ANSWER_DEADLINE, self.call(Effect::Read, attempt)).await.unwrap_or_else(|| {
             let text = format!(
                 "{} has not answered within {} s: it hangs, or the host is overloaded",
                 self.target,
@@ -128,7 +165,7 @@ impl Client {
 
     /// Returns the error of an interrupted attempt, if there was one, because that attempt may have
     /// succeeded. Otherwise returns the last error.
-    fn given_up(&self, last: Status, interrupted: Option<Status>) -> ClientError {
+    fn given_up(&self, effect: Effect, last: Status, interrupted: Option<Status>) -> ClientError {
         let status = match interrupted {
             Some(earlier) if nobody_took(&last) && earlier.code() == Code::DeadlineExceeded => {
                 let last = last.message();
@@ -136,7 +173,11 @@ impl Client {
                 Status::unavailable(format!("{last}; an earlier attempt: {earlier}"))
             }
             Some(earlier) if nobody_took(&last) || broken(&last).is_some() => earlier,
-            Some(_) if !is_final(&last) && last.code() != Code::DeadlineExceeded => {
+            Some(_)
+                if effect == Effect::Change
+                    && !is_final(&last)
+                    && last.code() != Code::DeadlineExceeded =>
+            {
                 let text = format!(
                     "{}; an earlier attempt got no answer: if it was a change, it may have been applied",
                     last.message()
@@ -145,7 +186,7 @@ impl Client {
             }
             _ => last,
         };
-        ClientError::of(&self.target, status)
+        ClientError::of_call(&self.target, status, effect)
     }
 
     /// Makes a call that must not be repeated.
@@ -154,8 +195,22 @@ impl Client {
         call: impl Future<Output = Result<Response<T>, Status>> + Send,
         deadline: Duration,
     ) -> Result<T, ClientError> {
-        let answer = within(deadline, call).await.unwrap_or_else(|| Err(unanswered(deadline)));
+        let late = || Err(unanswered(deadline, Effect::Change));
+        let answer = within(deadline, call).await.unwrap_or_else(late);
         answer.map(Response::into_inner).map_err(|status| ClientError::of(&self.target, status))
+    }
+
+    /// As [`Self::call_once`], for a call that changes nothing.
+    pub(crate) async fn read_once<T: Send>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>> + Send,
+        deadline: Duration,
+    ) -> Result<T, ClientError> {
+        let late = || Err(unanswered(deadline, Effect::Read));
+        let answer = within(deadline, call).await.unwrap_or_else(late);
+        answer
+            .map(Response::into_inner)
+            .map_err(|status| ClientError::of_read(&self.target, status))
     }
 
     /// A request with the command that it is part of.
@@ -185,11 +240,9 @@ async fn run_for(deadline: Duration, work: BoxFuture<'_, ()>) {
     let _ = timeout(deadline, work).await;
 }
 
-fn unanswered(deadline: Duration) -> Status {
-    Status::deadline_exceeded(format!(
-        "no answer within {} s; check whether the change was applied before you repeat it",
-        deadline.as_secs()
-    ))
+fn unanswered(deadline: Duration, effect: Effect) -> Status {
+    let seconds = deadline.as_secs();
+    Status::deadline_exceeded(format!("no answer within {seconds} s; {}", effect.advice()))
 }
 
 /// Whether the answer means that no manager can handle the call now.
@@ -224,7 +277,7 @@ mod tests {
         let client = Client::unix(std::path::Path::new("/nowhere"));
         let began = Instant::now();
         let mut made = 0;
-        let done = client.call(|| {
+        let done = client.call(Effect::Change, || {
             made += 1;
             std::future::ready(answer(made).map(Response::new))
         });
@@ -252,7 +305,7 @@ mod tests {
         let client = Client::unix(std::path::Path::new("/nowhere"));
         let mut first = Some(Status::deadline_exceeded("the change may still happen"));
 
-        let call = client.call(|| {
+        let call = client.call(Effect::Change, || {
             let status = first.take().unwrap_or_else(|| Status::unavailable("no quorum"));
             std::future::ready(Err::<Response<()>, _>(status))
         });
@@ -265,7 +318,8 @@ mod tests {
     async fn only_a_final_error_holds_for_an_interrupted_attempt() {
         let client = Client::unix(std::path::Path::new("/nowhere"));
         let is_unknown = |last| {
-            let error = client.given_up(last, Some(Status::deadline_exceeded("late")));
+            let error =
+                client.given_up(Effect::Change, last, Some(Status::deadline_exceeded("late")));
             error.to_string().contains("may have been applied")
         };
 
@@ -293,7 +347,8 @@ mod tests {
         let client = Client::unix(std::path::Path::new("/nowhere"));
         let began = Instant::now();
 
-        let retry_after = client.call(std::future::pending::<Result<Response<()>, Status>>);
+        let retry_after =
+            client.call(Effect::Change, std::future::pending::<Result<Response<()>, Status>>);
         let error = retry_after.await.unwrap_err();
 
         assert_eq!(began.elapsed(), CALL_DEADLINE);
@@ -310,6 +365,30 @@ mod tests {
 
         assert_eq!(began.elapsed(), ANSWER_DEADLINE);
         assert!(error.contains("within 12 s") && !error.contains("change"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_change_is_called_a_change_if_its_answer_is_lost() {
+        let client = Client::unix(std::path::Path::new("/nowhere"));
+        let silent = std::future::pending::<Result<Response<()>, Status>>;
+        let reset = || Status::from_error(Box::new(std::io::Error::other("reset")));
+
+        for effect in [Effect::Read, Effect::Change] {
+            let once = match effect {
+                Effect::Read => client.read_once(silent(), CALL_DEADLINE).await,
+                Effect::Change => client.call_once(silent(), CALL_DEADLINE).await,
+            };
+            let late = Some(Status::deadline_exceeded("late"));
+            for error in [
+                once.unwrap_err(),
+                client.call(effect, silent).await.unwrap_err(),
+                client.given_up(effect, reset(), None),
+                client.given_up(effect, Status::permission_denied("no"), late),
+            ] {
+                let text = error.to_string();
+                assert_eq!(text.contains("change"), effect == Effect::Change, "{text}");
+            }
+        }
     }
 
     #[test]

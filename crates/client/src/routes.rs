@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_types::route::RouteStatus;
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::services::answer;
 use crate::{Answer, Client, ClientError, Consistency};
 
@@ -20,7 +20,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<RouteStatus>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListRoutesRequest { stale: consistency == Consistency::Stale };
-            let listed = call!(self.control().list_routes(request))?;
+            let listed = read!(self.control().list_routes(request))?;
             let routes: Result<Vec<RouteStatus>, _> =
                 listed.routes.into_iter().map(RouteStatus::try_from).collect();
             let value = routes.map_err(|error| self.unreadable(error))?;
@@ -37,7 +37,7 @@ impl Client {
     pub fn internal_root(&self) -> BoxFuture<'_, Result<String, ClientError>> {
         Box::pin(async move {
             let request = v1::ListRoutesRequest { stale: false };
-            Ok(call!(self.control().list_routes(request))?.internal_root)
+            Ok(read!(self.control().list_routes(request))?.internal_root)
         })
     }
 }

@@ -10,7 +10,7 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{IdSource, Node, NodeId, RequestId, Service, ServiceId, Task};
 
 use crate::resolve::pick;
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::{Answer, Client, ClientError, Consistency};
 
 /// A service with the number of its running tasks.
@@ -209,7 +209,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<ServiceRow>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListServicesRequest { stale: consistency == Consistency::Stale };
-            let answer = call!(self.control().list_services(request))?;
+            let answer = read!(self.control().list_services(request))?;
             let value: Result<Vec<_>, _> =
                 answer.services.into_iter().map(|it| self.row(it)).collect();
             Ok(self::answer(value?, answer.applied_index, answer.age_ms))
@@ -258,7 +258,7 @@ impl Client {
             let id = field::put_id(self.service(wanted, consistency).await?.value.id);
             let stale = consistency == Consistency::Stale;
             let request = v1::GetServiceRequest { id, stale, revision: None };
-            let found = call!(self.control().get_service(request))?;
+            let found = read!(self.control().get_service(request))?;
             let row = self.row(found.service.unwrap_or_default())?;
             Ok(answer(row.service, found.applied_index, found.age_ms))
         })
@@ -281,7 +281,7 @@ impl Client {
                 stale: consistency == Consistency::Stale,
                 attachments: filter.attachments,
             };
-            let answer = call!(self.control().list_tasks(request))?;
+            let answer = read!(self.control().list_tasks(request))?;
             let value = read_tasks(answer.templates, answer.tasks);
             let value = value.map_err(|error| self.unreadable(error))?;
             Ok(self::answer(value, answer.applied_index, answer.age_ms))
@@ -312,7 +312,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<Node>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListNodesRequest { stale: consistency == Consistency::Stale };
-            let answer = call!(self.control().list_nodes(request))?;
+            let answer = read!(self.control().list_nodes(request))?;
             let nodes: Result<Vec<Node>, _> =
                 answer.nodes.into_iter().map(Node::try_from).collect();
             let value = nodes.map_err(|error| self.unreadable(error))?;

@@ -8,7 +8,7 @@ use swarm_proto::{DecodeError, field, v1};
 use swarm_types::text::printable;
 use swarm_types::{Node, NodeId, TaskId, Timestamp};
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::{Client, ClientError, LogQuery};
 
 /// Number of notices that are shown. A final notice counts the rest.
@@ -84,7 +84,7 @@ impl Client {
                 since_ns: query.since.map(|at| at.0),
                 until_ns: query.until.map(|at| at.0),
             };
-            let answer = call!(self.task_service().list_logs(request))?;
+            let answer = read!(self.task_service().list_logs(request))?;
             StoredLogs::read(answer, filter, query.since).map_err(|error| self.unreadable(error))
         })
     }

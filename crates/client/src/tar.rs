@@ -33,7 +33,7 @@ pub(crate) fn download<M: Send + 'static>(
 ) -> Tar {
     let target = target.to_owned();
     let piece = move |message: Result<M, Status>| {
-        message.map(chunk).map_err(|status| ClientError::of(&target, status))
+        message.map(chunk).map_err(|status| ClientError::of_read(&target, status))
     };
     answer.map(piece).boxed()
 }

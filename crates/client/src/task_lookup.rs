@@ -7,7 +7,7 @@ use swarm_proto::{field, v1};
 use swarm_types::lookup::{self, Match};
 use swarm_types::{Node, Service, Task, TaskId, TaskState};
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::{Client, ClientError, Consistency, TaskFilter, resolve};
 
 const SERVICE_OR_TASK: &str = "service or task";
@@ -72,7 +72,7 @@ impl Client {
     async fn task_by_id(&self, wanted: &str, consistency: Consistency) -> Option<Task> {
         let id = field::put_id(wanted.parse::<TaskId>().ok()?);
         let request = v1::GetTaskRequest { id, stale: consistency == Consistency::Stale };
-        let found = call!(self.control().get_task(request)).ok()?;
+        let found = read!(self.control().get_task(request)).ok()?;
         Task::try_from(found.task?).ok().filter(|task| task.service().is_some())
     }
 

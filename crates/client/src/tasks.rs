@@ -226,7 +226,7 @@ impl Client {
                 addresses: addresses.collect(),
             };
             let mut service = self.task_service();
-            let stream = self.call_once(service.logs(request), CALL_DEADLINE).await?;
+            let stream = self.read_once(service.logs(request), CALL_DEADLINE).await?;
             Ok(Logs { stream, target: self.target.clone(), place: Vec::new() })
         })
     }
@@ -382,7 +382,7 @@ impl Client {
             let tasks = tasks.iter().map(|id| field::put_id(*id)).collect();
             let request = v1::StatsRequest { tasks, follow: often == Often::EachSecond };
             let mut service = self.task_service();
-            let stream = self.call_once(service.stats(request), CALL_DEADLINE).await?;
+            let stream = self.read_once(service.stats(request), CALL_DEADLINE).await?;
             Ok(StatsStream { stream, target: self.target.clone() })
         })
     }
@@ -412,7 +412,7 @@ impl Logs {
     pub async fn next(&mut self) -> Result<Option<Vec<LogPart>>, ClientError> {
         use v1::logs_response::What;
         let message = self.stream.message().await;
-        let message = message.map_err(|status| ClientError::of(&self.target, status))?;
+        let message = message.map_err(|status| ClientError::of_read(&self.target, status))?;
         let Some(message) = message else { return Ok(None) };
         let unreadable = |source| ClientError::Unreadable { target: self.target.clone(), source };
         Ok(Some(match message.what {
@@ -502,7 +502,7 @@ impl StatsStream {
     /// [`ClientError::Interrupted`] or [`ClientError::Refused`] if the daemon stopped.
     pub async fn next(&mut self) -> Result<Option<StatsSample>, ClientError> {
         let message = self.stream.message().await;
-        let message = message.map_err(|status| ClientError::of(&self.target, status))?;
+        let message = message.map_err(|status| ClientError::of_read(&self.target, status))?;
         let Some(message) = message else { return Ok(None) };
         let read = |counts: v1::TaskStats| {
             let task = field::id(&counts.task, "task");

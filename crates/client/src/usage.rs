@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::{NodeId, TaskId};
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::{Client, ClientError};
 
 /// Usage of a task, or of the selected tasks on a node.
@@ -104,7 +104,7 @@ impl Client {
                     request.service = name.to_owned();
                 }
             }
-            let answer = call!(self.task_service().usage(request))?;
+            let answer = read!(self.task_service().usage(request))?;
             let usage: Result<Vec<_>, _> = answer.usage.into_iter().map(read).collect();
             usage.map_err(|error| self.unreadable(error))
         })

@@ -7,7 +7,7 @@ use swarm_types::object::user::OidcIdentity;
 use swarm_types::{ClusterId, Rights, Timestamp, User, UserId};
 
 use crate::resolve::pick;
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{answer, request_id};
 use crate::{Answer, Client, ClientError, Consistency};
 
@@ -88,7 +88,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Answer<Vec<User>>, ClientError>> {
         Box::pin(async move {
             let request = v1::ListUsersRequest { stale: consistency == Consistency::Stale };
-            let listed = call!(self.control().list_users(request))?;
+            let listed = read!(self.control().list_users(request))?;
             let users: Result<Vec<User>, _> =
                 listed.users.into_iter().map(User::try_from).collect();
             let value = users.map_err(|error| self.unreadable(error))?;

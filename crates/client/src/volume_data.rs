@@ -106,7 +106,7 @@ impl Client {
                 let answer = self.task_service().list_snapshots(request).await?;
                 only_message(answer).await.map(Response::new)
             };
-            let answer = self.call_once(list, SNAPSHOTS_DEADLINE).await?;
+            let answer = self.read_once(list, SNAPSHOTS_DEADLINE).await?;
             Ok(answer.snapshots.into_iter().map(VolumeSnapshot::from).collect())
         })
     }
@@ -133,7 +133,7 @@ impl Client {
                 force: disruption == Disruption::Forced,
             };
             let mut tasks = self.task_service();
-            let answer = self.call_once(tasks.export_volume(request), CALL_DEADLINE).await?;
+            let answer = self.read_once(tasks.export_volume(request), CALL_DEADLINE).await?;
             Ok(download(answer, &self.target, |message: v1::ExportVolumeResponse| message.data))
         })
     }

@@ -36,7 +36,7 @@ impl Client {
             });
             let request = v1::ListVolumeHistoryRequest { node: field::put_id(node), subject };
             let mut tasks = self.task_service();
-            let answer = self.call_once(tasks.list_volume_history(request), LIST_DEADLINE).await?;
+            let answer = self.read_once(tasks.list_volume_history(request), LIST_DEADLINE).await?;
             let decode = |it: v1::HistorySnapshot| {
                 HistorySnapshot::try_from(it).map_err(|error| self.unreadable(error))
             };

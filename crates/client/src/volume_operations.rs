@@ -9,7 +9,7 @@ use swarm_types::{NodeId, OperationId, RequestId, VolumeId};
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::request_id;
 use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
 use crate::{Client, ClientError, ClusterVolume, Consistency};
@@ -161,7 +161,7 @@ impl Client {
         Box::pin(async move {
             let request =
                 v1::StartVolumeOperationRequest { dry_run: true, ..start_request(wanted) };
-            let answer = call!(self.control().start_volume_operation(request))?;
+            let answer = read!(self.control().start_volume_operation(request))?;
             let id = field::id(&answer.operation, "operation");
             let id = id.map_err(|error| self.unreadable(error))?;
             Ok(PlannedOperation { id, volumes: answer.volumes, warnings: answer.warnings })

@@ -11,7 +11,7 @@ use swarm_types::object::volume::CopyMark;
 use swarm_types::{NodeId, Timestamp};
 use tonic::Code;
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::transport::Transport;
 use crate::{Client, ClientError};
 
@@ -113,7 +113,7 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn volumes(&self) -> BoxFuture<'_, Result<Vec<LocalVolume>, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.volume_store().list(v1::ListLocalVolumesRequest {}))?;
+            let answer = read!(self.volume_store().list(v1::ListLocalVolumesRequest {}))?;
             Ok(answer.volumes.into_iter().map(LocalVolume::from).collect())
         })
     }
@@ -209,7 +209,7 @@ impl Client {
     ) -> Result<Vec<LocalVolume>, ClientError> {
         let request = v1::ListNodeVolumesRequest { node, sizes: sizes == Sizes::Measure };
         let mut tasks = self.task_service();
-        let answer = self.call_once(tasks.list_volumes(request), LIST_DEADLINE).await?;
+        let answer = self.read_once(tasks.list_volumes(request), LIST_DEADLINE).await?;
         Ok(answer.volumes.into_iter().map(LocalVolume::from).collect())
     }
 

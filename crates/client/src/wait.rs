@@ -8,7 +8,7 @@ use swarm_types::ServiceId;
 use swarm_types::convergence::{ConvergenceState, ServiceProgress};
 use tokio::time::Instant;
 
-use crate::retry::call;
+use crate::retry::read;
 use crate::{Changed, Client, ClientError};
 
 /// Interval between two checks.
@@ -55,7 +55,7 @@ impl Client {
         Box::pin(async move {
             let id = field::put_id(id);
             let request = v1::GetServiceRequest { id, stale: false, revision: Some(revision) };
-            let answer = call!(self.control().get_service(request))?;
+            let answer = read!(self.control().get_service(request))?;
             field::part(answer.progress, "progress").map_err(|error| self.unreadable(error))
         })
     }

@@ -74,7 +74,7 @@ impl Client {
         let kinds = wanted.map(|(kind, _)| (*kind).into()).collect();
         let request = v1::WatchRequest { kinds, since_ns: since.map(|since| since.0) };
         let mut control = self.control();
-        let stream = self.call_once(control.watch(request), crate::CALL_DEADLINE).await?;
+        let stream = self.read_once(control.watch(request), crate::CALL_DEADLINE).await?;
         Ok(Events { stream, target: self.target.clone() })
     }
 }
@@ -87,7 +87,7 @@ impl Events {
     /// [`ClientError::Refused`] if this client did not read fast enough.
     pub async fn next(&mut self) -> Result<Option<Vec<ObjectEvent>>, ClientError> {
         let message = self.stream.message().await;
-        let message = message.map_err(|status| ClientError::of(&self.target, status))?;
+        let message = message.map_err(|status| ClientError::of_read(&self.target, status))?;
         Ok(message.map(|message| {
             let at = Timestamp(message.at_ns);
             message.events.into_iter().filter_map(|event| read(at, event)).collect()

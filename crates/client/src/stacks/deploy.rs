@@ -155,7 +155,8 @@ impl Client {
                 stack_version: mode.stack_version(),
                 allow_port_conflict: self.allow_port_conflict,
             };
-            outcome(call!(self.control().deploy_stack(request))?).map_err(|it| self.unreadable(it))
+            outcome(call!(self.control().deploy_stack(request), mode.into())?)
+                .map_err(|it| self.unreadable(it))
         })
     }
 
@@ -181,7 +182,7 @@ impl Client {
                 stack_version: mode.stack_version(),
                 allow_port_conflict: self.allow_port_conflict,
             };
-            outcome(call!(self.control().rollback_stack(request))?)
+            outcome(call!(self.control().rollback_stack(request), mode.into())?)
                 .map_err(|it| self.unreadable(it))
         })
     }

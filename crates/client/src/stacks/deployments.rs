@@ -7,7 +7,7 @@ use swarm_proto::{field, v1};
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, ReleaseStage};
 use tokio::time::Instant;
 
-use crate::retry::call;
+use crate::retry::{call, read};
 use crate::services::{answer, request_id};
 use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
 use crate::{Answer, Client, ClientError, Consistency};
@@ -38,7 +38,7 @@ impl Client {
             let stale = consistency == Consistency::Stale;
             let stack = stack.to_owned();
             let request = v1::ListDeploymentsRequest { stale, stack, revision: 0 };
-            let listed = call!(self.control().list_deployments(request))?;
+            let listed = read!(self.control().list_deployments(request))?;
             let views: Result<_, _> =
                 listed.deployments.into_iter().map(TryInto::try_into).collect();
             let views = views.map_err(|error| self.unreadable(error))?;
@@ -126,7 +126,7 @@ impl Client {
             let stack = deployment.stack.clone();
             let revision = deployment.revision;
             let request = v1::ListDeploymentsRequest { stale: false, stack, revision };
-            let mut listed = call!(self.control().list_deployments(request))?;
+            let mut listed = read!(self.control().list_deployments(request))?;
             let view = listed.deployments.pop().map(DeploymentView::try_from).transpose();
             let view = view.map_err(|error| self.unreadable(error))?;
             let networks_applied = listed.networks_applied;

@@ -97,7 +97,7 @@ impl Client {
                 dry_run: mode == WriteMode::DryRun,
                 stack_version: mode.stack_version(),
             };
-            let answer = call!(self.control().restore_stack(request))?;
+            let answer = call!(self.control().restore_stack(request), mode.into())?;
             let objects: Result<_, DecodeError> =
                 answer.objects.into_iter().map(PlannedObject::try_from).collect();
             Ok(RestoreOutcome {
