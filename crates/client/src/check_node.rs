@@ -8,8 +8,9 @@ use swarm_types::NodeId;
 
 use crate::{Client, ClientError};
 
-/// How long a check may take. The managers give up earlier.
-const CHECK_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a check may take. A manager gives up earlier, and names the node: it may wait twice for 5 s
+/// while its own role changes, and then 6 s for the node.
+const CHECK_DEADLINE: Duration = Duration::from_secs(20);
 /// The node gives up after 6 minutes.
 const TRIALS_DEADLINE: Duration = Duration::from_secs(390);
 

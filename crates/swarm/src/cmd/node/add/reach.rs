@@ -18,6 +18,8 @@ use super::host::{Host, Member, POLL};
 
 /// How long nodes may take to learn of each other.
 const CONVERGE_DEADLINE: Duration = Duration::from_secs(10);
+/// How long nodes may fail to answer, as they do while their agents reconnect.
+const RECONNECT_DEADLINE: Duration = Duration::from_secs(60);
 /// Number of nodes that test at the same time.
 const MAX_CONCURRENT_CHECKS: usize = 16;
 /// Maximum number of addresses that a node tests in one call.
@@ -85,10 +87,11 @@ pub(super) async fn verify(members: &[Member<'_>], client: &Client) -> anyhow::R
     // Nodes without tasks can test the overlay only on the ingress network.
     let networks = client.networks(Consistency::Linearizable).await?.value;
     let has_ingress = networks.iter().any(|it| it.spec.ingress);
-    let deadline = Instant::now() + CONVERGE_DEADLINE;
+    let begun = Instant::now();
+    let mut deadline = CONVERGE_DEADLINE;
     let is_member = |node: &Node| members.iter().any(|it| it.node == node.id);
     loop {
-        let is_last = Instant::now() >= deadline;
+        let round_began = begun.elapsed();
         let mut nodes = client.nodes(Consistency::Linearizable).await?.value;
         nodes.retain(|node| node.status.state == NodeState::Ready || is_member(node));
         // The former entry of a host that has joined again may be ready until its heartbeats time out.
@@ -102,11 +105,12 @@ pub(super) async fn verify(members: &[Member<'_>], client: &Client) -> anyhow::R
         });
         let tested: Result<Vec<Paths>, _> =
             stream::iter(tests).buffered(MAX_CONCURRENT_CHECKS).try_collect().await;
+        deadline = extended(deadline, begun.elapsed(), tested.as_ref().err());
         let is_open =
             |paths: &Paths| paths.closed.is_empty() && (paths.is_complete || !has_ingress);
         match tested {
             Ok(all) if all.iter().all(is_open) => return Ok(()),
-            _ if !is_last => sleep(POLL).await,
+            _ if round_began < deadline => sleep(POLL).await,
             tested => {
                 let closed: Vec<String> = tested?.into_iter().flat_map(|it| it.closed).collect();
                 ensure!(
@@ -120,6 +124,13 @@ pub(super) async fn verify(members: &[Member<'_>], client: &Client) -> anyhow::R
             }
         }
     }
+}
+
+/// The deadline after a round of tests. A node that did not answer may have learned nothing either, so its
+/// time to learn of the other nodes begins again. All times count from the first round.
+fn extended(deadline: Duration, now: Duration, error: Option<&ClientError>) -> Duration {
+    let may_reconnect = now < RECONNECT_DEADLINE && error.is_some_and(ClientError::may_pass);
+    if may_reconnect { now + CONVERGE_DEADLINE } else { deadline }
 }
 
 /// The result of one node's tests.
@@ -175,5 +186,26 @@ pub(super) fn peer_of_node<'h>(node: &Node, mut hosts: impl Iterator<Item = &'h 
             .collect(),
         port: node.peer_addr().map_or(PEER_PORT, |it| it.port()),
         firewall: host.and_then(|host| host.facts.firewall),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn only_a_missing_answer_extends_the_deadline_and_not_for_ever() {
+        let after = |seconds, status: Option<Status>| {
+            let error = status.map(|it| ClientError::Refused(Box::new(it)));
+            extended(CONVERGE_DEADLINE, Duration::from_secs(seconds), error.as_ref()).as_secs()
+        };
+
+        assert_eq!(after(20, Some(Status::deadline_exceeded("late"))), 30);
+        assert_eq!(after(59, Some(Status::unavailable("it is down"))), 69);
+        assert_eq!(after(60, Some(Status::unavailable("it is down"))), 10);
+        assert_eq!(after(20, Some(Status::permission_denied("no"))), 10);
+        assert_eq!(after(20, None), 10);
     }
 }
