@@ -1,4 +1,5 @@
 # Commands that allow each other host the ports of Swarm; `swarm_ufw_command` runs them.
+# tasks/firewall/ufw.yml expects two rules for each host.
 swarm_ufw: |
   set -e
   for address in {{ swarm_peers | join(' ') }}; do

@@ -11,4 +11,4 @@
   vars: { swarm_ufw_command: ufw }
   when: >-
     swarm_ufw_tried.stdout_lines | select('match', 'Skipping adding existing rule$') | length
-    < 3 * swarm_peers | length + swarm_browsers | length
+    < 2 * swarm_peers | length + swarm_browsers | length
