@@ -4,6 +4,7 @@ mod auto_failover;
 mod backups;
 mod fork;
 mod history;
+mod host_folder;
 mod moves;
 mod placement;
 mod pool_faults;
