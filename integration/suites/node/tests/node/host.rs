@@ -88,6 +88,8 @@ fn a_purge_leaves_only_named_volumes_and_spares_a_running_daemon() {
     let _ = node.running("web", 2);
     let processes: Vec<Process> = node.processes().into_iter().map(|(_, it)| it).collect();
     assert!(in_netns(&node, "ip", &["link"]).contains("swarm0"));
+    // Its `/dev/shm` is a mount in the run directory.
+    let _ = node.docker("run -d --ipc shareable busybox:test", &["sleep", "100000"]).ok();
 
     let refused = daemon(&node, &["--purge"]);
     assert!(refused.refusal().contains("runs here already"), "{refused}");
