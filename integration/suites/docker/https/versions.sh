@@ -19,9 +19,9 @@ make_version_images() {
     image broken:1 --package busybox-static --file /bin/busybox:/usr/bin/traefik
 }
 
-proxy_tasks() { on m1 service ps swarm-proxy --filter desired-state=running --format "$1" | sort; }
+format_proxies() { on m1 service ps swarm-proxy --filter desired-state=running --format "$1" | sort; }
 
-all_proxies_run() { [ "$(proxy_tasks '{{.Image}} {{.CurrentState}}' | grep -c "^$1 Running")" = 3 ]; }
+all_proxies_run() { [ "$(format_proxies '{{.Image}} {{.CurrentState}}' | grep -c "^$1 Running")" = 3 ]; }
 
 doctor_accepts_proxy() { on m1 doctor >"$dir/output" 2>&1 || :; ! grep -i 'traefik\|proxy' "$dir/output"; }
 
@@ -37,12 +37,12 @@ case_versions() {
     eventually says "m1, m2, m3: Traefik 3.6.0 (image old:99) is older than $minimum" doctor
     eventually all_proxies_run old:99
 
-    before=$(proxy_tasks '{{.ID}}')
+    before=$(format_proxies '{{.ID}}')
     on m1 update --proxy-image 127.0.0.1:1/fixed:1 >/dev/null
     PATIENCE=180 eventually says "the update of the proxy to 127.0.0.1:1/fixed:1 failed" doctor
     cat "$dir/output" >&2
     served versions.example
-    assert_equal "the proxies after a failed pull" "$(proxy_tasks '{{.ID}}' | grep -Fx "$before")" "$before"
+    assert_equal "the proxies after a failed pull" "$(format_proxies '{{.ID}}' | grep -Fx "$before")" "$before"
     dev image load --quiet "$dir/fixed.tar" >/dev/null
     PATIENCE=400 eventually all_proxies_run 127.0.0.1:1/fixed:1
     eventually doctor_accepts_proxy
