@@ -60,7 +60,7 @@ pub(crate) struct Restore {
         hide_possible_values = true
     )]
     availability: Availability,
-    /// Test the backup in an isolated swarm, which cannot affect the original
+    /// Test the backup in an isolated cluster, which cannot affect the original
     #[arg(long, conflicts_with = "take_over")]
     drill: bool,
     /// Also become the owner of the backup repository; the former cluster stops saving there
