@@ -84,8 +84,9 @@ fn writers_keep_the_reserve_and_removals_work_on_a_full_disk() {
     let large = disk.node.dir().join("large");
     fs::write(&large, vec![1; 24 << 20]).unwrap();
     let copied = line(&format!("cp {} idle:/large", large.display()));
-    // `docker` may notice the closed connection before it reads the reason.
-    assert!(copied.code == Some(1) && disk.node.log().contains("the copy would leave"), "{copied}");
+    // `docker` may notice the closed connection before it reads the reason. The log has only the code.
+    let refusal = r#"call="Files/Write" object="idle" detail="/" reason="FailedPrecondition""#;
+    assert!(copied.code == Some(1) && disk.node.log().contains(refusal), "{copied}");
     assert!(disk.free() > RESERVE - 12 * MIB, "cp leaves {} MiB", disk.free() / MIB);
 
     disk.fill(4 * MIB);
