@@ -51,6 +51,7 @@ use crate::review::effect::Effect;
 use crate::volumes::images::{
     order_again, release_warning, return_warning, unrecorded_return_warning,
 };
+use crate::volumes::operations::release_point;
 use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
 
@@ -283,6 +284,7 @@ fn check_deployment(
             plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
         }
     }
+    plan.warnings.extend(release_point::plan_warnings(&effect.after));
     Ok(plan)
 }
 

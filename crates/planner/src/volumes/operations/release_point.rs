@@ -10,6 +10,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::{OperationFault, OperationWarning, TaskFault};
 use swarm_types::history::StackRevision;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::volume_operation::{Operation, OperationKind, ReleasePoint};
 use swarm_types::{ClusterTime, Service, Volume, VolumeId};
@@ -91,6 +92,21 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
         operation: OperationKind::Snapshot.as_str().to_owned(),
     };
     Some(UnmetDependency { service: NO_SERVICE.to_owned(), fault, is_of_release: false })
+}
+
+/// Warns in a plan of each volume that cannot get a restore point yet. `after` is the state just after the release.
+pub(crate) fn plan_warnings(after: &Snapshot) -> Vec<String> {
+    let volumes = after.volumes().filter(|volume| {
+        pending(after, volume).is_some_and(|it| it.index == after.applied())
+            && !VolumeGroup::of(after, volume).unconverted(after).is_empty()
+    });
+    let notices = volumes.map(|volume| {
+        Notice::about(volume.name(), |name| format!(
+            "this release gets no restore point of volume {name}, whose history begins after its conversion: \
+             before a release that may damage data, wait until `swarm volume ls` shows the history"
+        ))
+    });
+    Notices::from_iter(notices).lines()
 }
 
 /// What went wrong with the restore point before the service's last release.

@@ -107,6 +107,25 @@ fn release_continues_with_a_warning_if_its_restore_point_fails_or_hangs() {
 }
 
 #[test]
+fn plan_warns_of_a_missing_restore_point_only_before_the_conversion() {
+    let files = |image, history| with_database(stack([service("web", image)]), history);
+    let warns = |rig: &mut Rig, stack: &StackSpec| {
+        let warnings = rig.plan(stack, DeployOptions::default()).unwrap().warnings;
+        warnings.iter().any(|it| it.contains("gets no restore point of volume pg"))
+    };
+    let mut rig = deployed(&files("web:1", None));
+    assert!(!warns(&mut rig, &files("web:2", None)));
+    assert!(warns(&mut rig, &files("web:2", Some("24h"))));
+
+    rig.submit(&files("web:1", Some("24h")), DeployOptions::default());
+    rig.world.settle();
+
+    assert!(warns(&mut rig, &files("web:2", Some("24h"))));
+    assert!(!warns(&mut deployed(&web("web:1")), &web("web:2")));
+    assert!(!warns(&mut Rig::with_disk(), &web("web:1")));
+}
+
+#[test]
 fn failed_release_offers_a_restore_point_that_is_not_of_one_instant() {
     let mut rig = deployed(&web("web:1"));
     rig.submit(&web("crash:2"), DeployOptions::default());
