@@ -231,7 +231,9 @@ install_client() {
     $run mkdir -p "$bin_dir"
     $run install -m 755 "$work/$program" "$bin_dir/swarm"
     version=$("$bin_dir/swarm" --version)
-    say "Installed $version in $bin_dir. Next, on a manager:"
+    say "Installed $version in $bin_dir. Next, make a cluster of your hosts:"
+    say "  swarm node add ssh://root@HOST..."
+    say "Or, on a manager of an existing cluster:"
     say "  swarm user create NAME --role admin    # prints the command for this machine"
 }
 
