@@ -7,6 +7,7 @@
 mod attached_jobs;
 pub(crate) mod budget;
 pub(crate) mod dependencies;
+mod dependents;
 pub(crate) mod desired;
 mod global;
 mod job_status;
@@ -56,6 +57,7 @@ pub(crate) fn service(
     tasks: &[Arc<Task>],
 ) {
     let Some(service) = builder.view.service(&id).cloned() else { return };
+    dependents::restart(builder, &service, tasks);
     let desired = DesiredService::of(builder.view, &service, tasks);
     if attached_jobs::remove_left(builder, &desired, tasks)
         || newer_image::keep(builder, &service, tasks)

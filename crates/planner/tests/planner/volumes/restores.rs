@@ -6,13 +6,14 @@ use swarm_types::object::volume_operation::OperationKind::{
     self, Backup, Failover, Import, Move, Restore, RestoreAs, Standby,
 };
 use swarm_types::object::volume_operation::OperationPhase;
+use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::volume_policy::STANDBY_LABEL;
 use swarm_types::{Change, ServiceId};
 
-use super::Rig;
 use super::agents::failed;
 use super::operations::{HOUR, SECOND, assert_has};
+use super::{Rig, constrain};
 
 const KINDS: [OperationKind; 3] = [Restore, Import, Failover];
 
@@ -46,6 +47,62 @@ pub(super) fn replace(
         it.copy = "archive".into();
         it.force = force;
     })
+}
+
+#[test]
+fn older_data_restarts_a_dependent_once_and_only_after_its_database() {
+    let join_stack = |spec: &mut ServiceSpec| {
+        spec.annotations.labels.insert("com.docker.stack.namespace".into(), "shop".into());
+        spec.annotations.fields.stack = "shop".to_owned();
+    };
+    for (kind, goes_back) in [(Failover, true), (Restore, true), (Move, false)] {
+        let (mut rig, db, _) = saved(0);
+        rig.world.update(db, join_stack);
+        let job = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        let server = ServiceMode::Replicated { replicas: 2 };
+        let dependents = [("app", true, server), ("other", false, server), ("job", true, job)];
+        let [app, other, job] = dependents.map(|(name, restart, mode)| {
+            rig.service(name, 1, &[], |spec| {
+                let condition = DependencyCondition::Healthy;
+                spec.depends_on = vec![Dependency { service: "db".to_owned(), condition, restart }];
+                spec.mode = mode;
+                join_stack(spec);
+                constrain(spec, 1);
+            })
+        });
+        rig.finish();
+        rig.wait(SECOND);
+        let tasks = |rig: &Rig, id| Vec::from_iter(rig.world.wanted(id).iter().map(|it| it.id));
+        let before = [app, other, job].map(|id| tasks(&rig, id));
+        if kind == Failover {
+            rig.world.down(rig.nodes[0]);
+        }
+
+        replace(&mut rig, kind, true).expect("it may start");
+        let is_back = (0..50).any(|_| {
+            rig.world.settle();
+            assert_eq!(tasks(&rig, app), before[0], "{kind:?}");
+            for task in rig.world.tasks(db) {
+                rig.step(&task);
+            }
+            rig.work();
+            rig.nodes_of(db) == [1]
+        });
+        assert!(is_back, "{kind:?}");
+        rig.finish();
+
+        let after = [app, other, job].map(|id| tasks(&rig, id));
+        assert_eq!(rig.nodes_of(app), [1, 1], "{kind:?}");
+        assert!(after[0].iter().all(|it| before[0].contains(it) != goes_back), "{kind:?}");
+        assert_eq!(after[1..], before[1..], "{kind:?}");
+        rig.crash(db);
+        rig.wait(HOUR);
+        assert_eq!(tasks(&rig, app), after[0], "{kind:?}");
+        rig.world.update(other, |spec| spec.depends_on[0].restart = true);
+        rig.crash(db);
+        rig.wait(HOUR);
+        assert_eq!(tasks(&rig, other), after[1], "{kind:?}");
+    }
 }
 
 #[test]

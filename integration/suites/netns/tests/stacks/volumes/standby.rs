@@ -283,3 +283,45 @@ fn release_completes_after_a_round_has_copied_its_migration_or_with_a_warning() 
     assert!(output.contains("the standby copy of volume pg was not renewed"), "{output}");
     rig.shows("exec s_app.1 cat /data/row", "v3");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn failover_restarts_only_the_dependents_that_ask_for_it() {
+    let rig = Rig::new();
+    rig.run("update --dispatcher-heartbeat 2s");
+    rig.folder.write(
+        "compose.yaml",
+        "services:
+           db:
+             image: db:1
+             restart: always
+             volumes: [pg:/data]
+             deploy: {placement: {constraints: [node.role==worker]}}
+           app:
+             image: db:1
+             volumes: [app:/data]
+             depends_on: {db: {condition: service_started, restart: true}}
+             deploy: {placement: {constraints: [node.role==manager]}}
+           other:
+             extends: app
+             volumes: [other:/data]
+             depends_on: {db: {condition: service_started, restart: false}}
+volumes:
+           pg: {name: pg, labels: {swarm.volume.standby: 1s, swarm.volume.max-pause: 60s}}
+           app: {name: app}
+           other: {name: other}\n",
+    );
+    rig.run("up -p shop");
+    let status = rig.cluster.volume_status("pg");
+    let home = NODES.into_iter().find(|it| status["Node"] == *it).unwrap();
+    rig.write_row(home, "copied");
+    rig.standby_has_row(other_worker(home), "copied");
+    let _ = rig.cluster.dev(&["partition", home]).ok();
+    rig.shows("service ps --no-trunc shop_db", "add --force if");
+    assert_eq!(rig.log("m1", "app"), "start");
+
+    rig.run("volume failover --force pg");
+
+    rig.started("app", 2);
+    assert_eq!(rig.log("m1", "other"), "start");
+}
