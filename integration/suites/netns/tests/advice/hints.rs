@@ -32,7 +32,7 @@ fn advised_command_does_what_the_typed_one_meant() {
 /// Types Docker's command, and runs the advised one that contains `part`, with `rest` at its end.
 #[track_caller]
 fn instead(rig: &Rig, typed: &str, part: &str, rest: &str) -> String {
-    let line = advised(&rig.on("m1", typed), part, &[]).replace("SERVICE", "web");
+    let line = advised(&rig.on("m1", typed), part, &[]);
     rig.on("m1", &format!("{} {rest}", line.replace("TASK", "web.1"))).ok().to_owned()
 }
 
@@ -40,7 +40,8 @@ fn commands_for_containers(rig: &Rig) {
     let script = rig.write("script", "echo hello; exec sleep 1000000");
     rig.run(&format!("config create script {script}"));
     rig.run(&format!(
-        "{CREATE} --name web --update-monitor 100ms --config script busybox:test sh /script"
+        "{CREATE} --name web --label com.docker.stack.namespace=site --update-monitor 100ms \
+         --config script busybox:test sh /script"
     ));
     rig.runs("web", "");
     let running =
@@ -67,9 +68,9 @@ fn commands_for_containers(rig: &Rig) {
         rig.runs("web", "");
     }
     for typed in ["stop", "kill"] {
-        instead(rig, typed, "scale", "");
+        instead(rig, typed, "stack stop", "site");
         assert_eq!(running(), "");
-        instead(rig, "start", "scale", "");
+        instead(rig, "start", "stack start", "site");
         rig.runs("web", "");
     }
 }
