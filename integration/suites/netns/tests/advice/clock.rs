@@ -1,7 +1,7 @@
 //! Advice that is given after a long time.
 
 use std::fs;
-use std::process::{ExitStatus, Output};
+use std::process::{Command, ExitStatus, Output};
 use std::time::Duration;
 
 use node_test::{Node, Ran, wire};
@@ -38,7 +38,8 @@ fn advice_brings_back_a_node_whose_certificate_expired_long_ago() {
     assert_eq!(on(&worker, "info --format {{.Swarm.NodeID}}").ok(), id);
 }
 
-/// The repository is away when the backups are due, so the leader cannot catch up by itself.
+/// The repository hangs when the backups are due, so the leader cannot catch up by itself. If it failed
+/// instead, `doctor` would give the advice for that failure.
 #[test]
 #[ignore = "needs root"]
 fn advice_about_overdue_backups_saves_the_data() {
@@ -55,8 +56,14 @@ fn advice_about_overdue_backups_saves_the_data() {
     let schedule = "swarm.backup.schedule=0 3 * * *";
     let _ = node.swarm(&["volume", "update", "--label-add", schedule, "pg"]).ok();
     repeat(|| on(&node, "volume backup pg"), |ran| ran.code == Some(0));
-    fs::rename(&repository, &away).unwrap();
-    restart(&node, 3 * DAY);
+    let _ = node.stop_daemon();
+    // Each job reads this key first, and opening a pipe waits for a writer.
+    let mut keys = fs::read_dir(format!("{repository}/owner/keys")).unwrap();
+    let key = keys.next().unwrap().unwrap().path();
+    fs::rename(&key, &away).unwrap();
+    assert!(Command::new("mkfifo").arg(&key).status().unwrap().success());
+    node.set_clock(3 * DAY);
+    node.start_daemon();
     let doctor = || on(&node, "doctor");
     let overdue = repeat(doctor, |ran| {
         ran.advice("volume backup").is_some() && ran.advice("backup FILE").is_some()
@@ -66,7 +73,9 @@ fn advice_about_overdue_backups_saves_the_data() {
     succeed(&advised(&overdue, "backup FILE", &[("FILE", files.as_str())]));
     assert!(fs::metadata(&file).unwrap().len() > 0);
 
-    fs::rename(&away, &repository).unwrap();
+    node.kill_daemon();
+    fs::rename(&away, &key).unwrap();
+    node.start_daemon();
     let backup = advised(&overdue, "volume backup", &[]);
     repeat(|| on(&node, &backup), |ran| ran.code == Some(0));
     repeat(doctor, |ran| !ran.stdout.contains("volume pg is overdue"));
