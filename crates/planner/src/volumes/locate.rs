@@ -106,10 +106,18 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
         CurrentCopy::Initial | CurrentCopy::Empty => Ok(node),
         CurrentCopy::Adopted(source) if node.volume(source).is_some() => Ok(node),
         CurrentCopy::Recorded { .. } if node.volume(name).is_some() => {
+            let mut remedy = remedy();
+            // The volume was created again after the backup from which the cluster was restored.
+            if mark.is_some_and(|it| it.volume != volume.id) {
+                remedy = Remedy(format!(
+                    "if that copy has the data, run `swarm volume adopt {name} {host}`; otherwise {}",
+                    remedy.0
+                ));
+            }
             Err(VolumeFault::CopyOutdated {
                 volume: name.to_owned(),
                 node: host.to_owned(),
-                remedy: remedy(),
+                remedy,
             })
         }
         CurrentCopy::Adopted(_) | CurrentCopy::Recorded { .. } => Err(VolumeFault::CopyDeleted {

@@ -14,13 +14,16 @@ fn task_never_starts_without_the_current_copy_until_a_user_resets_it() {
     fn mark(rig: &mut Rig, home: usize, edit: fn(&mut swarm_types::object::volume::CopyMark)) {
         rig.edit_disk(home, |disk| disk.values_mut().flat_map(|it| &mut it.mark).for_each(edit));
     }
-    let cases: [(&str, Damage); 6] = [
+    let cases: [(&str, Damage); 7] = [
         ("no longer has it", |rig, home| rig.edit_disk(home, |disk| disk.clear())),
         ("older or different copy", |rig, home| rig.create_on(home, "pg")),
         ("older or different copy", |rig, home| mark(rig, home, |it| it.revision -= 1)),
         ("older or different copy", |rig, home| {
             mark(rig, home, |it| it.revision += 1);
             mark(rig, home, |it| it.revision -= 1);
+        }),
+        ("if that copy has the data, run `swarm volume adopt pg n", |rig, home| {
+            mark(rig, home, |it| it.volume = swarm_types::VolumeId::MIN);
         }),
         ("has a newer copy on", |rig, home| mark(rig, home, |it| it.generation += 4)),
         ("was removed", |rig, home| {
