@@ -51,7 +51,7 @@ pub(crate) fn start_restore(
     for (volume, source) in targets {
         check_source(volume, source, request.id)?;
         if view.volume(&volume.id).is_none() {
-            check_free_name(view, volume.name()).map_err(|it| it.with_advice())?;
+            check_free_name(view, volume.name(), Some(source)).map_err(|it| it.with_advice())?;
         }
         let node = source.node.or_else(|| view.volume_by_name(&source.volume)?.node);
         let own = OperationRequest { node, source: Some(source.clone()), ..common.clone() };

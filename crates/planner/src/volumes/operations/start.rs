@@ -231,7 +231,7 @@ fn start_on_new_volume(
     if !matches!(request.kind, Expire | Import | Restore | RestoreAs) {
         return Err(format!("volume {name} not found: `swarm volume ls` lists the volumes"));
     }
-    check_free_name(view, name).map_err(|it| it.with_advice())?;
+    check_free_name(view, name, request.source.as_ref()).map_err(|it| it.with_advice())?;
     let mut volume = empty_volume(view, ids.draw(), name, &request.stack);
     let Checked { node, mut warnings, .. } =
         check(view, &volume, request, now).map_err(|it| it.with_advice())?;
@@ -328,7 +328,7 @@ pub(super) fn check<'v>(
         }
     };
     if kind == RestoreAs {
-        check_free_name(view, &request.new_volume)?;
+        check_free_name(view, &request.new_volume, None)?;
     }
     let takes_part = |it: &&Volume| match kind {
         Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
@@ -355,11 +355,22 @@ pub(super) fn check<'v>(
     Ok(Checked { volumes, node, warnings })
 }
 
-pub(super) fn check_free_name(view: &Snapshot, name: &str) -> Result<(), OperationFault> {
+/// A volume that returns from its history may have left old copies with its name on other nodes. They stay.
+pub(super) fn check_free_name(
+    view: &Snapshot,
+    name: &str,
+    source: Option<&RestoreSource>,
+) -> Result<(), OperationFault> {
     if !is_volume_name(name) {
         return Err(OperationFault::InvalidName { volume: name.to_owned() });
     }
-    let node = view.nodes_reporting(name).next().map(|node| hostname(node).to_owned());
+    let history = source.filter(|it| it.kind == SourceKind::Local && it.volume == name);
+    let is_old_copy = |node: &&Node| {
+        history.and_then(|it| it.node).is_some_and(|home| home != node.id)
+            && node.volume(name).is_some_and(|it| it.mark.is_some())
+    };
+    let node = view.nodes_reporting(name).find(|it| !is_old_copy(it));
+    let node = node.map(|node| hostname(node).to_owned());
     if node.is_some() || view.volume_by_name(name).is_some() {
         return Err(OperationFault::NameTaken { volume: name.to_owned(), node });
     }

@@ -200,3 +200,27 @@ fn removed_stack_gets_its_removed_volume_back() {
     assert_eq!(rig.writes(rig.nodes[0], "pg"), [1000]);
     assert_eq!(rig.status("pg").volume.stack, "shop");
 }
+
+#[test]
+fn old_copy_on_another_node_stays_and_does_not_keep_a_removed_volume_away() {
+    let (mut rig, services) = shop();
+    rig.world.change_all(services.map(Change::RemoveService).into());
+    rig.finish();
+    rig.world.change(Change::RemoveVolume(rig.id("pg")));
+    let old = rig.disks[&rig.nodes[0]]["pg"].clone();
+    let sources = [RestoreSource { node: Some(rig.nodes[0]), ..history_source("pg") }];
+    assert_has(&start(&mut rig, "shop", &sources).unwrap_err(), "volume pg exists on n0");
+    rig.edit_disk(0, |disk| disk.clear());
+    rig.create_on(2, "pg");
+    assert_has(&start(&mut rig, "shop", &sources).unwrap_err(), "volume pg exists on n2");
+    rig.edit_disk(2, |disk| _ = disk.insert("pg".to_owned(), old.clone()));
+
+    start(&mut rig, "shop", &sources).unwrap();
+    rig.finish();
+    let db = rig.service("db", 1, &["pg"], |_| {});
+    rig.wait(HOUR);
+    rig.finish();
+
+    assert_eq!((rig.nodes_of(db), rig.writes(rig.nodes[0], "pg")[0]), (vec![0], 1000));
+    assert_eq!(rig.disks[&rig.nodes[2]]["pg"], old);
+}
