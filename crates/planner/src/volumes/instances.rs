@@ -70,9 +70,15 @@ impl Clash<'_> {
                 )
             }
             Rival::Service(other) => {
-                let is_same = repository(spec.image()) == repository(other.spec.image());
-                let program =
-                    if is_same { "the same image" } else { "a build of the same service" };
+                let own = spec.image();
+                let other = other.spec.image();
+                let program = if repository(own) == repository(other) {
+                    "the same image"
+                } else if image_name(own) == image_name(other) {
+                    "an image of the same name"
+                } else {
+                    "a build of the same service"
+                };
                 let owner = if spec.annotations.stack().is_empty() { "service" } else { "stack" };
                 let place = match self.data {
                     Data::Volume(_) => "a volume with another name",
@@ -99,7 +105,7 @@ impl Clash<'_> {
 /// What a service runs. Two services run the same program if they have one of these in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Program {
-    Repository(String),
+    Image(String),
     /// The build of the service with this name in its compose file. Each stack has its own repository for it.
     Build(String),
 }
@@ -109,8 +115,13 @@ impl Program {
         let annotations = &service.spec.annotations;
         let key = annotations.name.strip_prefix(&format!("{}_", annotations.stack()));
         let build = key.filter(|_| is_build(service)).map(|key| Self::Build(key.to_owned()));
-        repository(service.spec.image()).map(Self::Repository).into_iter().chain(build).collect()
+        image_name(service.spec.image()).map(Self::Image).into_iter().chain(build).collect()
     }
+}
+
+/// The last part of the image's repository, such as `postgres`. A mirror changes only the parts before it.
+fn image_name(image: &str) -> Option<String> {
+    repository(image)?.rsplit('/').next().map(str::to_owned)
 }
 
 /// The files behind a mount. Volumes with different names can have the same files, and two subpaths of one

@@ -222,6 +222,8 @@ fn second_stack_may_not_run_the_same_image_on_the_same_files() {
     for (first, second, images, node, expected) in [
         ("pg", "=", ["db:1", "db:1"], 0, "refused"),
         ("pg", "=", ["db:1", "docker.io/library/db:2"], 1, "refused"),
+        ("pg", "=", ["db:1", "mirror.example/team/db:1"], 0, "refused"),
+        ("pg", "=", ["db:1", "db/backup:1"], 0, "warned"),
         ("pg", "=", ["STACK-db", "STACK-db"], 0, "refused"),
         ("pg docker-rules", "=", ["db:1", "db:1"], 0, "refused"),
         ("pg subpath=a", "pg", ["db:1", "db:1"], 0, "refused"),
