@@ -192,7 +192,11 @@ pub(crate) fn await_end(webhook: &Webhook, loss: &Loss) -> Verdict {
 fn check_loss(messages: &[Message], loss: &Loss) -> Verdict {
     let node = format!("node {}", loss.node);
     let recent = messages.iter().filter(|it| it.at > loss.at);
-    if let Some(other) = recent.clone().find(|it| it.text.starts_with("volume ")) {
+    // A release leaves a volume unused, and its alert comes minutes later. The loss of a node never does.
+    let is_effect = |it: &&Message| {
+        it.text.starts_with("volume ") && !it.text.contains(" is not mounted by any service")
+    };
+    if let Some(other) = recent.clone().find(is_effect) {
         return Err(Violation::new("G8/alert-repeated", &other.text));
     }
     let mut own = recent
