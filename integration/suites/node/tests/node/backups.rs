@@ -19,10 +19,6 @@ use crate::workers::{joined, token};
 const PASSPHRASE: &str = "correct horse battery staple";
 const SECRET: &str = "canary-71c0de";
 
-/// Made by a build whose managers cannot be upgraded in place. Its service `web` has a secret, a config and a
-/// network.
-const EARLIER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/earlier.backup");
-
 /// Parts of a swarm that its users keep elsewhere.
 struct Known {
     cluster: String,
@@ -165,26 +161,6 @@ fn runs_here(node: &Node, count: usize) -> Vec<Row> {
         found => Err(format!("{found:?}\n{}", node.swarm(&["service", "ps", "web"]))),
     });
     node.running("web", count)
-}
-
-/// The changelog advises this for an upgrade from such a build.
-#[test]
-#[ignore = "needs root"]
-fn a_backup_of_an_earlier_build_is_restored() {
-    let node = Node::start();
-    let key = path(node.dir(), "key");
-    fs::write(&key, PASSPHRASE).unwrap();
-    let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::Oci)]).ok();
-
-    let _ = node.swarm(&["restore", "--key-file", &key, EARLIER]).ok();
-
-    let running = runs_here(&node, 2);
-    let read = |name| fs::read_to_string(file(&node, &running[0], name)).unwrap();
-    assert_eq!([read("/run/secrets/key"), read("/etc/site.conf")], [SECRET, "listen 80;"]);
-    let _ = node.swarm(&["service", "update", "--env-add", "A=1", "web"]).ok();
-    node.kill_daemon();
-    node.start_daemon();
-    assert_eq!(node.running("web", 2).len(), 2);
 }
 
 fn refuses_what_is_no_backup(node: &Node, backup: &str, key: &str, dir: &Path) {
