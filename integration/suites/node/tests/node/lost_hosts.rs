@@ -63,7 +63,8 @@ fn save_and_lose(dir: &str) -> String {
     let before = count();
     save_volume("late");
     assert!(count() > before, "the first backup of a volume also saves the cluster");
-    saved.ok().rsplit(' ').next().unwrap().trim_end_matches('.').to_owned()
+    let (_, rest) = saved.ok().split_once("as snapshot ").unwrap();
+    rest.split_once('.').unwrap().0.to_owned()
 }
 
 #[test]
