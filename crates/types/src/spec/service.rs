@@ -169,7 +169,8 @@ pub struct Dependency {
     pub service: String,
     /// The condition that it must reach.
     pub condition: DependencyCondition,
-    /// A release that replaces its tasks also replaces those of the dependent service.
+    /// A release that replaces its tasks also replaces those of the dependent service. So does a failover
+    /// or a restore of its volume.
     pub restart: bool,
 }
 
