@@ -2,7 +2,6 @@
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
-use swarm_types::image::ImageRef;
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
@@ -12,6 +11,7 @@ use swarm_types::{Change, ClusterTime, Service, Volume};
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::volumes::images::{data_changed, refused_task};
+use crate::volumes::writers::repository;
 
 /// Why a task of the service cannot start until a user chooses an image, with the command.
 pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<TaskFault> {
@@ -65,7 +65,6 @@ fn is_trusted(view: &Snapshot, service: &Service, volume: &Volume, record: &Imag
     if service.order_of(&record.image) != ImageOrder::default() {
         return true;
     }
-    let repository = |image: &str| image.parse().ok().map(|it: ImageRef| it.repository());
     let mut tasks = view.tasks_of_service(&service.id).filter(|it| it.wanted());
     view.cluster().is_some_and(|it| record.order.epoch < it.epoch)
         && repository(&record.image) == repository(service.spec.image())

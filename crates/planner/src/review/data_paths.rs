@@ -87,8 +87,9 @@ impl<'s> PathChange<'s> {
         };
         let mut data = written(now, spec);
         data.retain(|it| {
-            let is_other_program = |old: &String| repository(old) != repository(spec.image());
-            former_images(it).iter().any(|old| has_compose_rules || is_other_program(old))
+            // Not the short name: `bitnami/redis` keeps its data elsewhere than `redis`.
+            let is_other_layout = |old: &String| repository(old) != repository(spec.image());
+            former_images(it).iter().any(|old| has_compose_rules || is_other_layout(old))
         });
         // The same image has the same paths, so the user has removed the missing volume.
         if spec.task.container().is_some_and(ContainerSpec::is_pinned)

@@ -16,7 +16,9 @@ use swarm_types::volume_names::SLOT;
 use swarm_types::{Change, Node, Service};
 
 use super::folders::Home;
-use super::writers::{Data, Write, is_build, is_one_off, is_single, repository, written};
+use super::writers::{
+    Data, Write, image_name, is_build, is_one_off, is_single, repository, written,
+};
 use crate::constraint;
 use crate::known_image::{has_data_path, known_image};
 use crate::mounts::{Mounter, driver_option, users_of, was_created_with_options};
@@ -117,11 +119,6 @@ impl Program {
         let build = key.filter(|_| is_build(service)).map(|key| Self::Build(key.to_owned()));
         image_name(service.spec.image()).map(Self::Image).into_iter().chain(build).collect()
     }
-}
-
-/// The last part of the image's repository, such as `postgres`. A mirror changes only the parts before it.
-fn image_name(image: &str) -> Option<String> {
-    repository(image)?.rsplit('/').next().map(str::to_owned)
 }
 
 /// The files behind a mount. Volumes with different names can have the same files, and two subpaths of one

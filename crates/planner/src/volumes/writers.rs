@@ -293,6 +293,12 @@ pub(crate) fn repository(image: &str) -> Option<String> {
     image.parse().ok().map(|it: ImageRef| it.repository())
 }
 
+/// The last part of the image's repository, such as `postgres`. A mirror changes only the parts before it, so
+/// two writers with one name probably run the same program.
+pub(super) fn image_name(image: &str) -> Option<String> {
+    repository(image)?.rsplit('/').next().map(str::to_owned)
+}
+
 /// Whether the image is named after its service, as builds are.
 pub(crate) fn is_build(service: &Service) -> bool {
     let annotations = &service.spec.annotations;
@@ -302,9 +308,9 @@ pub(crate) fn is_build(service: &Service) -> bool {
     repository(image).is_some_and(|it| it.replace('_', "-").ends_with(&name))
 }
 
-/// Whether two services of a stack have one repository, or both are builds, as after a rename.
+/// Whether two services of a stack have images of one name, or both are builds, as after a rename.
 pub(crate) fn is_same_program(one: &Service, other: &Service) -> bool {
-    repository(one.spec.image()) == repository(other.spec.image())
+    image_name(one.spec.image()) == image_name(other.spec.image())
         || is_build(one) && is_build(other)
 }
 

@@ -112,6 +112,7 @@ fn new_writer_waits_while_a_slow_update_keeps_the_former_one() {
 fn host_folder_is_guarded_between_services_of_one_program() {
     for (images, source, is_refused) in [
         (["pg:1", "pg:2"], "/srv/data", true),
+        (["pg:1", "mirror.example/team/pg:1"], "/srv/data", true),
         (["shop-db:1", "shop-new:1"], "/srv/data", true),
         (["pg:1", "backup:1"], "/srv/data", false),
         (["pg:1", "pg:1"], "/etc/localtime", false),
