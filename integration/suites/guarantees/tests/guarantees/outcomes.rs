@@ -94,11 +94,17 @@ pub(crate) fn judge<'a>(
         let outcome = check_accounts(&look(), &accounts).map_err(|it| explain(it, &accounts))?;
         Ok((outcome, accounts))
     })?;
-    if let Some(outcome) = &outcome {
-        within(GRACE, || check_witnesses(&look(), &accounts, outcome))
-            .map_err(|it| explain(it, &accounts))?;
-    }
-    Ok(outcome)
+    let Some(outcome) = outcome else { return Ok(None) };
+    // While a crashing task runs, `doctor` has no fault to report, until it has seen a crash loop.
+    check_outages(&look(), &accounts).or_else(|_| {
+        within(GRACE, || {
+            let accounts = Accounts::ask(hosts, event)?;
+            check_outages(&look(), &accounts).map_err(|it| explain(it, &accounts))
+        })
+    })?;
+    within(GRACE, || check_witnesses(&look(), &accounts, &outcome))
+        .map_err(|it| explain(it, &accounts))?;
+    Ok(Some(outcome))
 }
 
 fn check_accounts(scene: &Scene, accounts: &Accounts) -> Result<Option<Outcome>, Violation> {
@@ -127,7 +133,6 @@ fn check_accounts(scene: &Scene, accounts: &Accounts) -> Result<Option<Outcome>,
     };
     check_doctor(accounts, &outcome)?;
     check_texts(scene, accounts, &outcome)?;
-    services.iter().try_for_each(|it| check_outage(scene, accounts, it))?;
     Ok(Some(outcome))
 }
 
@@ -226,6 +231,10 @@ fn check_texts(scene: &Scene, accounts: &Accounts, outcome: &Outcome) -> Verdict
             Err(Violation::new("G4/accounts-differ", evidence).tag(source))
         },
     )
+}
+
+fn check_outages(scene: &Scene, accounts: &Accounts) -> Verdict {
+    released(scene, accounts).into_iter().try_for_each(|it| check_outage(scene, accounts, it))
 }
 
 /// A service that the release has left crashing is a fault, not a warning.

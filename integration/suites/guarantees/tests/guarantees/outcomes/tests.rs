@@ -85,6 +85,7 @@ impl Case {
         let scene = self.example.scene();
         let ending = check_accounts(&scene, &self.accounts).and_then(|outcome| {
             let Some(outcome) = outcome else { return Ok("continues".to_owned()) };
+            check_outages(&scene, &self.accounts)?;
             check_witnesses(&scene, &self.accounts, &outcome)?;
             Ok(format!("{:?}", outcome.ending))
         });
