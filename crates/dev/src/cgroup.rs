@@ -81,26 +81,32 @@ impl Cgroups {
         fs::write(&file, "0").map_err(DevError::io("join", &file))
     }
 
-    /// Stops (SIGSTOP) all processes in a group and its subgroups, and waits until they have
-    /// stopped.
+    /// Stops (SIGSTOP) all processes in a group and its subgroups, and waits until each has stopped or is
+    /// frozen. A frozen one, as in a paused container, takes no signal, and stays frozen.
     pub(crate) fn pause(&self, group: &str) -> Result<(), DevError> {
-        self.set(group, Signal::SIGSTOP, Motion::Going)
-    }
-
-    /// Continues the processes that [`Cgroups::pause`] stopped.
-    pub(crate) fn resume(&self, group: &str) -> Result<(), DevError> {
-        self.set(group, Signal::SIGCONT, Motion::Stopped)
-    }
-
-    /// Sends `signal` to all processes that are in state `motion`, until no such process is left.
-    fn set(&self, group: &str, signal: Signal, motion: Motion) -> Result<(), DevError> {
         let dir = self.followed.join(group);
-        until(&format!("{signal} reaches every process in cgroup {group}"), KILL_TIMEOUT, || {
+        until(&format!("SIGSTOP reaches every process in cgroup {group}"), KILL_TIMEOUT, || {
             let mut left = members(&dir);
-            left.retain(|pid| process::motion(*pid) == motion);
-            signal_all(&left, signal);
+            left.retain(|pid| process::motion(*pid) == Motion::Going);
+            // Read last: until it has stopped, a process of the node can still thaw a container.
+            let frozen = self.frozen(group);
+            left.retain(|pid| !frozen.contains(pid));
+            signal_all(&left, Signal::SIGSTOP);
             Ok(if left.is_empty() { Ok(()) } else { Err(format!("pids {left:?}")) })
         })
+    }
+
+    /// Continues the processes that [`Cgroups::pause`] stopped. The signal also discards a SIGSTOP that
+    /// waits for a frozen process.
+    pub(crate) fn resume(&self, group: &str) {
+        let mut pids = members(&self.followed.join(group));
+        pids.retain(|pid| process::motion(*pid) == Motion::Stopped);
+        pids.extend(self.frozen(group));
+        signal_all(&pids, Signal::SIGCONT);
+    }
+
+    fn frozen(&self, group: &str) -> Vec<i32> {
+        self.all.iter().flat_map(|root| frozen_members(&root.join(group))).collect()
     }
 
     /// Kills all processes in a group and its subgroups, and removes the group in every hierarchy.
@@ -114,6 +120,17 @@ impl Cgroups {
             Ok(if left.is_empty() { Ok(()) } else { Err(format!("{left:?}, pids {:?}", pids())) })
         })
     }
+}
+
+/// Processes in the frozen groups at or below `dir`, of either version.
+fn frozen_members(dir: &Path) -> Vec<i32> {
+    let has_line = |file, line| {
+        fs::read_to_string(dir.join(file)).is_ok_and(|text| text.lines().any(|it| it == line))
+    };
+    if has_line("freezer.state", "FROZEN") || has_line("cgroup.events", "frozen 1") {
+        return members(dir);
+    }
+    below(dir).iter().flat_map(|dir| frozen_members(dir)).collect()
 }
 
 /// Thaws a group of version 1 and its subgroups. A process that is frozen there ignores SIGKILL.

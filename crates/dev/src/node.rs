@@ -40,7 +40,7 @@ pub(crate) fn bring_up(
     }
     cgroups.make(&paths.system_cgroup())?;
     // Resume a paused node, because paused processes do not answer.
-    cgroups.resume(&paths.cgroup)?;
+    cgroups.resume(&paths.cgroup);
     underlay::make_node(cluster, record, node)?;
     write_config(&paths, record.shape.nodes().len())?;
     for part in [Part::Containerd, Part::Daemon] {

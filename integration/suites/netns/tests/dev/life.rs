@@ -1,6 +1,7 @@
 //! Nodes that end, stop and come back.
 
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use netns_test::Cluster;
 use nix::sys::signal::{Signal, kill};
@@ -88,4 +89,34 @@ fn pause_freezes_node_and_its_tasks() {
     let _ = cluster.dev(&["start", "m1"]).ok();
     assert_eq!(cluster.status("m1")["State"], "running");
     assert_eq!(cluster.running_task("m1"), pids);
+}
+
+/// A backup freezes containers, and a frozen process takes no signal.
+#[test]
+#[ignore = "needs root"]
+fn pause_leaves_a_frozen_container_frozen_and_able_to_thaw() {
+    let cluster = Cluster::up(0);
+    let pids = cluster.sleeper();
+    let group = format!("swarm-dev-{}/m1/containers", cluster.name());
+    let freezers = [
+        (format!("/sys/fs/cgroup/freezer/{group}/freezer.state"), "FROZEN", "THAWED"),
+        (format!("/sys/fs/cgroup/unified/{group}/cgroup.freeze"), "1", "0"),
+        (format!("/sys/fs/cgroup/{group}/cgroup.freeze"), "1", "0"),
+    ];
+    let freezers = Vec::from_iter(freezers.iter().filter(|it| Path::new(&it.0).exists()));
+    assert!(!freezers.is_empty());
+
+    for (file, freeze, thaw) in freezers {
+        std::fs::write(file, freeze).unwrap();
+        let _ = cluster.dev(&["kill", "--pause", "m1"]).ok();
+        let _ = cluster.dev(&["start", "m1"]).ok();
+
+        assert_eq!(std::fs::read_to_string(file).unwrap().trim(), *freeze);
+        std::fs::write(file, thaw).unwrap();
+        // A process takes a waiting SIGSTOP before it sleeps again.
+        until("the task sleeps", || {
+            let states = Vec::from_iter(pids.iter().map(|pid| state(*pid)));
+            if states.iter().all(|it| it == "S") { Ok(()) } else { Err(format!("{states:?}")) }
+        });
+    }
 }
