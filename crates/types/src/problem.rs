@@ -46,6 +46,13 @@ impl Problem {
         }
         Self { fault: fault.chain().find(|it| !it.code.is_empty()).cloned(), ..self }
     }
+
+    /// Whether the problem with that key can't be listed while this one lasts: a node that is down reports nothing.
+    #[must_use]
+    pub fn hides(&self, key: &str) -> bool {
+        self.kind == ProblemKind::NodeDown
+            && key.strip_prefix(&self.key).is_some_and(|rest| rest.starts_with('/'))
+    }
 }
 
 /// A root cause with its effects. `swarm doctor`, the page and alerts show each incident as one item.

@@ -22,7 +22,8 @@ use crate::{VolumeStatus, recovery_advice};
 
 const SEE_JOURNAL: &str = "see `journalctl --unit swarm` on it";
 
-/// Key of the problem that the node, or its manager, does not answer.
+/// Key of the problem that the node, or its manager, does not answer. The keys of problems that are only
+/// known while the node is ready extend it, as [`Problem::hides`] needs.
 pub(super) fn key(node: NodeId) -> String {
     format!("node/{node}")
 }

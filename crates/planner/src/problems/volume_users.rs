@@ -9,6 +9,7 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::volume_names::original;
 
+use super::nodes;
 use super::volumes::{key, of_volume};
 use super::wording::fault;
 use crate::VolumeStatus;
@@ -144,7 +145,7 @@ pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
                 continue;
             }
             let host = node.reference(view.namesakes(node));
-            let key = format!("node/{}/unused_volume/{name}", node.id);
+            let key = format!("{}/unused_volume/{name}", nodes::key(node.id));
             let (what, keep) = match original(name) {
                 Some(volume) => (
                     format!("is a copy left from a former volume {volume}"),

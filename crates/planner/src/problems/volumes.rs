@@ -178,7 +178,7 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
                 continue;
             }
             let host = node.reference(view.namesakes(node));
-            let key = format!("{}/stale/{}/{name}", key(volume), node.id);
+            let key = format!("{}/stale_copy/{name}", nodes::key(node.id));
             let why = volume.why_left(name, mark);
             let text =
                 format!("volume {name} on {host} is a stale copy, which no task uses: {why}");

@@ -4,7 +4,7 @@
 //! appear in between join it without a message, and stay with it after their cause has ended. An
 //! incident is sent again only if the receiver must act: a warning has become a fault, or a new effect is a
 //! fault with its own fix, such as a volume in conflict. An effect that has lost its cause while the incident
-//! lasts is an incident of its own.
+//! lasts is an incident of its own. What a node has reported isn't over while that node is down.
 //!
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.
@@ -108,6 +108,11 @@ impl Sightings {
         self.now < at + MIN_ABSENCE
     }
 
+    /// Whether nobody can tell if the problem lasts.
+    fn is_hidden(&self, key: &str) -> bool {
+        self.by_key.values().any(|it| self.is_recent(it.seen_at) && it.problem.hides(key))
+    }
+
     /// The next message for a receiver that has got `sent`; `None` if none is due.
     pub(super) fn next_message(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
         let present = self.by_key.values().filter(|it| it.seen_at == self.now);
@@ -192,7 +197,8 @@ impl Sightings {
             let mut lasting = open.effects_of(&root.key).filter(|it| lasts(it));
             lasting.all(|it| has_lingered && !is_effect_now(it, root))
         };
-        let mut ended = open.0.values().filter(|it| it.cause.is_none() && !lasts(it));
+        let roots = open.0.values().filter(|it| it.cause.is_none());
+        let mut ended = roots.filter(|it| !lasts(it) && !self.is_hidden(&it.key));
         let root = ended.find(is_over).filter(|_| self.now >= WARM_UP)?.clone();
 
         let (lasting, over): (Vec<_>, Vec<_>) =

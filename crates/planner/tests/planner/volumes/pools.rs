@@ -129,4 +129,6 @@ fn standby_copy_of_a_removed_volume_is_reported_as_left_from_it() {
     let left = problems.iter().find(|it| it.key.ends_with(&copy)).expect("it is reported");
     assert_has(&left.text, "is a copy left from a former volume pg");
     assert_has(&left.advice, "swarm volume rm --node");
+    rig.world.down(rig.nodes[1]);
+    assert!(rig.world.problems().iter().any(|it| it.hides(&left.key)));
 }

@@ -143,6 +143,21 @@ fn failover_makes_two_messages_although_its_effects_come_and_go() {
 }
 
 #[test]
+fn problem_that_a_node_has_reported_does_not_end_while_it_is_down() {
+    let begin = ["60 FAULT: w1/disk", "160 FAULT: w1", "310 RESOLVED: w1"];
+    for election in [0, 200] {
+        let lasts = [("w1/disk", 0..100), ("w1", 100..300), ("w1/disk", 300..600)];
+        assert_eq!(messages(&lasts, election, &(0..0)), begin);
+
+        let ends = messages(&lasts[..2], election, &(0..0));
+        assert_eq!(ends, [&begin[..], &["310 RESOLVED: w1/disk"]].concat());
+    }
+
+    let other = messages(&[("w10/disk", 0..100), ("w1", 100..300)], 0, &(0..0));
+    assert_eq!(other[1], "110 RESOLVED: w10/disk");
+}
+
+#[test]
 fn incident_survives_changes_of_its_causes() {
     let cases: [(&[Listed], &[&str]); 7] = [
         // The effect outlasts its cause, and has effects of its own.
