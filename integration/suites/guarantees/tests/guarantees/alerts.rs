@@ -54,6 +54,13 @@ impl Message {
         let subject = Vec::from_iter(self.text.split(' ').take(2)).join(" ");
         self.kind == Kind::Fault && !subject.starts_with("volume") && names(&subject, service)
     }
+
+    fn is_about_unused_data(&self) -> bool {
+        let cause = self.text.lines().next().unwrap_or_default();
+        [" is not mounted by any service", ", and no service mounts it"]
+            .iter()
+            .any(|it| cause.ends_with(it))
+    }
 }
 
 /// Receives alerts until it is dropped.
@@ -192,12 +199,17 @@ pub(crate) fn await_end(webhook: &Webhook, loss: &Loss) -> Verdict {
 fn check_loss(messages: &[Message], loss: &Loss) -> Verdict {
     let node = format!("node {}", loss.node);
     let recent = messages.iter().filter(|it| it.at > loss.at);
-    // A release leaves a volume unused, and its alert comes minutes later. The loss of a node never does.
+    // Commands leave data unused, and its alert comes minutes later. The loss of a node never does, but it hides
+    // the copies on that node.
     let is_effect = |it: &&Message| {
-        it.text.starts_with("volume ") && !it.text.contains(" is not mounted by any service")
+        let ends_unseen = it.kind == Kind::Resolved && names(&it.text, &loss.node);
+        it.text.starts_with("volume ") && (!it.is_about_unused_data() || ends_unseen)
     };
     if let Some(other) = recent.clone().find(is_effect) {
-        return Err(Violation::new("G8/alert-repeated", &other.text));
+        return Err(Violation::new(
+            "G8/alert-repeated",
+            format!("{:?}: {}", other.kind, other.text),
+        ));
     }
     let mut own = recent
         .filter(|message| {

@@ -73,9 +73,15 @@ fn alert_is_not_missing_before_it_is_due() {
 #[test]
 fn lost_node_and_its_effects_share_one_alert() {
     let down = "FAULT: node w1 is down\n- service s_db runs 0 of 1 tasks";
-    let cases: [(&[&str], &str); 8] = [
+    let cases: [(&[&str], &str); 11] = [
         (&[down], "holds"),
         (&["WARNING: volume s_old is not mounted by any service", down], "holds"),
+        (&["WARNING: volume s_old on w1 is left, and no service mounts it", down], "holds"),
+        (&["RESOLVED: volume s_old on w2 is left, and no service mounts it", down], "holds"),
+        (
+            &["RESOLVED: volume s_old on w1 is left, and no service mounts it", down],
+            "G8/alert-repeated",
+        ),
         (&[down, "WARNING: volume s_data.standby-1 on w2 is a stale copy"], "G8/alert-repeated"),
         (&["RESOLVED: volume s_data may not fail over", down], "G8/alert-repeated"),
         (&["WARNING: node w1 is down", down], "holds"),
