@@ -151,6 +151,11 @@ fn old_copy_of_a_failover_goes_after_the_next_round_unless_it_has_later_writes()
         assert_eq!(rig.standby().node, rig.nodes[0]);
         assert_eq!(rig.disks[&rig.nodes[0]].contains_key("pg"), has_writes);
         assert_eq!(rig.stale_count(), usize::from(has_writes));
+
+        let stale = rig.world.problems().into_iter().find(|it| it.kind == ProblemKind::StaleCopy);
+        rig.world.down(rig.nodes[0]);
+        let problems = rig.world.problems();
+        assert!(stale.is_none_or(|stale| problems.iter().any(|it| it.hides(&stale.key))));
     }
 }
 
