@@ -147,7 +147,8 @@ impl Sightings {
         let is_own = |it: &Sighting| {
             it.due_at <= self.now && it.effect_at.is_none_or(|at| at + MAX_LINGER <= self.now)
         };
-        sent.cause.as_deref().and_then(present).is_some() && present(&sent.key).is_some_and(is_own)
+        let lasts = |key: &str| present(key).is_some() || self.is_hidden(key);
+        sent.cause.as_deref().is_some_and(lasts) && present(&sent.key).is_some_and(is_own)
     }
 
     /// The message about an incident that is new, or must be sent again. It is due when one of its most

@@ -158,6 +158,17 @@ fn problem_that_a_node_has_reported_does_not_end_while_it_is_down() {
 }
 
 #[test]
+fn former_effect_with_its_own_outage_is_sent_while_its_cause_is_hidden() {
+    let listed =
+        [("w1/disk", 0..100), ("web<w1/disk", 0..100), ("w1", 100..600), ("web", 300..500)];
+    let expected =
+        ["60 FAULT: w1/disk - web", "160 FAULT: w1", "360 FAULT: web", "510 RESOLVED: web"];
+    for election in [0, 200] {
+        assert_eq!(messages(&listed, election, &(0..0)), expected);
+    }
+}
+
+#[test]
 fn incident_survives_changes_of_its_causes() {
     let cases: [(&[Listed], &[&str]); 7] = [
         // The effect outlasts its cause, and has effects of its own.
