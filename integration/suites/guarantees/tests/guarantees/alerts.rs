@@ -32,7 +32,6 @@ enum Kind {
 pub(crate) struct Message {
     at: Instant,
     kind: Kind,
-    /// The first line has the cause.
     text: String,
 }
 
@@ -55,11 +54,14 @@ impl Message {
         self.kind == Kind::Fault && !subject.starts_with("volume") && names(&subject, service)
     }
 
+    fn cause(&self) -> &str {
+        self.text.lines().next().unwrap_or_default()
+    }
+
     fn is_about_unused_data(&self) -> bool {
-        let cause = self.text.lines().next().unwrap_or_default();
         [" is not mounted by any service", ", and no service mounts it"]
             .iter()
-            .any(|it| cause.ends_with(it))
+            .any(|it| self.cause().ends_with(it))
     }
 }
 
@@ -210,6 +212,9 @@ fn check_loss(messages: &[Message], loss: &Loss) -> Verdict {
             "G8/alert-repeated",
             format!("{:?}: {}", other.kind, other.text),
         ));
+    }
+    for unused in recent.clone().filter(|it| it.is_about_unused_data()) {
+        check_once(messages.iter().filter(|it| it.cause() == unused.cause()))?;
     }
     let mut own = recent
         .filter(|message| {

@@ -73,10 +73,12 @@ fn alert_is_not_missing_before_it_is_due() {
 #[test]
 fn lost_node_and_its_effects_share_one_alert() {
     let down = "FAULT: node w1 is down\n- service s_db runs 0 of 1 tasks";
-    let cases: [(&[&str], &str); 11] = [
+    let left = "WARNING: volume s_old on w1 is left, and no service mounts it";
+    let cases: [(&[&str], &str); 12] = [
         (&[down], "holds"),
         (&["WARNING: volume s_old is not mounted by any service", down], "holds"),
-        (&["WARNING: volume s_old on w1 is left, and no service mounts it", down], "holds"),
+        (&[left, down], "holds"),
+        (&[left, down, left], "G8/alert-repeated"),
         (&["RESOLVED: volume s_old on w2 is left, and no service mounts it", down], "holds"),
         (
             &["RESOLVED: volume s_old on w1 is left, and no service mounts it", down],
