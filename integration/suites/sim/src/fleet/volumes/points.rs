@@ -11,7 +11,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::object::volume_operation::OperationPhase::{self, Copying, Freezing, Preparing};
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::HISTORY_LABEL;
-use swarm_types::{Change, OperationId, Volume};
+use swarm_types::{Change, OperationId, Task, Volume};
 
 use super::Writes;
 use super::jobs::{Stage, done, success};
@@ -116,7 +116,16 @@ impl Fleet {
 
     fn has_release_started(&self, volume: &Volume) -> bool {
         let Some(point) = &volume.activity.release_point else { return false };
+        let view = self.cluster.view();
+        // A release may return to the spec that still runs. A restart then gets its number, but changes nothing.
+        let is_restart = |task: &Task| {
+            let former = task.replaces.and_then(|id| view.task(&id));
+            former.is_some_and(|it| {
+                it.spec_version() < point.first && it.template.spec == task.template.spec
+            })
+        };
         let mut containers = self.agents.iter().flat_map(|it| it.containers.values());
-        containers.any(|it| it.runs() && it.task.spec_version() == point.first)
+        containers
+            .any(|it| it.runs() && it.task.spec_version() == point.first && !is_restart(&it.task))
     }
 }
