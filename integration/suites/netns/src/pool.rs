@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use node_test::until;
+use node_test::DEADLINE;
+use testkit::Wait;
 
 use crate::{Cluster, Filler};
 
@@ -95,7 +97,10 @@ impl Pool {
     /// Waits until each subvolume belongs to a volume or a history, and nothing links to a missing one.
     #[track_caller]
     pub fn await_no_leak(&self) {
-        until(&format!("the links in {:?} match its pool", self.volume_dir), || {
+        // A snapshot that was being sent cannot be deleted, and the daemon tries again every five minutes.
+        let wait =
+            Wait::at_most(Duration::from_secs(300) + DEADLINE).every(Duration::from_millis(100));
+        wait.until(&format!("the links in {:?} match its pool", self.volume_dir), || {
             let volumes = names(&self.volume_dir).filter(|it| !it.starts_with('.'));
             let owners = volumes.map(|it| self.volume_dir.join(it)).chain(self.histories());
             let folders = owners.flat_map(fs::read_dir);
