@@ -22,7 +22,7 @@ use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::renames::link_successors;
 use super::replaced_binds::BindRestarts;
-use super::restarts::restarts_with;
+use super::restarts::{keeps_replicas, restarts_with};
 use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
 use crate::fork;
@@ -473,7 +473,9 @@ fn differs(spec: &ServiceSpec, present: &ServiceSpec) -> bool {
 /// Applies `restart: true`. As in Compose, such a restart causes no further one.
 fn restart_dependents(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
     let replaced = candidates.iter().filter(|it| {
-        it.present.is_some_and(|present| !present.runs_alike(&present.spec, &it.spec))
+        it.present.is_some_and(|present| {
+            keeps_replicas(present, &it.spec) && !present.runs_alike(&present.spec, &it.spec)
+        })
     });
     let replaced = BTreeSet::from_iter(replaced.map(|it| it.spec.annotations.name.clone()));
     for candidate in candidates {

@@ -3,12 +3,17 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{Service, ServiceKind};
 
 use crate::sidecars::chain;
 use crate::slots::ServiceSlots;
 use crate::stack::newest;
+
+/// Whether the service has tasks before and after it gets `spec`. Otherwise no change restarts it.
+pub(super) fn keeps_replicas(present: &Service, spec: &ServiceSpec) -> bool {
+    [&present.spec, spec].iter().all(|it| it.mode != ServiceMode::Replicated { replicas: 0 })
+}
 
 /// Whether `restart: true` restarts a service that would keep its tasks with `spec`. `replaced` has the names
 /// of the services that get new tasks. A sidecar follows its primaries anyway.

@@ -27,7 +27,7 @@ use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::renames::link_successors;
-use super::restarts::{has_died_waiting, restarts_with};
+use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, previous,
@@ -95,7 +95,11 @@ pub(super) fn draft_resolved<'v>(
     let bound = view.after(&release.objects.changes)?;
     let replaced = specs.iter().filter(|(name, earlier)| {
         let both = service_of(view, stack, name).zip(earlier.spec.as_ref());
-        both.is_some_and(|(it, spec)| it.kind != ServiceKind::OneShot && !is_same_release(it, spec))
+        both.is_some_and(|(it, spec)| {
+            it.kind != ServiceKind::OneShot
+                && keeps_replicas(it, if earlier.keeps_scale { &it.spec } else { spec })
+                && !is_same_release(it, spec)
+        })
     });
     let replaced = BTreeSet::from_iter(replaced.map(|(name, _)| name.clone()));
     for (name, earlier) in specs {

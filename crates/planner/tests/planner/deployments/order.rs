@@ -233,3 +233,28 @@ fn restart_true_restarts_the_direct_dependents() {
     assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
     assert_eq!(rig.take_order(), ["db:1", "api:1"]);
 }
+
+#[test]
+fn dependency_restarts_its_dependents_only_if_it_has_replicas() {
+    let files = |image| {
+        let mut db = service("db", image);
+        db.spec.mode = ServiceMode::Replicated { replicas: 0 };
+        let mut api = after("api", "api:1", &["db"]);
+        api.spec.depends_on[0].restart = true;
+        stack([db, api])
+    };
+    let mut rig = Rig::after_deploy(&files("db:1"));
+
+    assert_eq!(rig.deploy(&files("db:2")), Completed);
+    assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+
+    assert_eq!(rig.take_order(), [""; 0]);
+
+    rig.world.scale(rig.service("db").id, 1);
+    let mut scaled = files("db:2");
+    scaled.services[0].keeps_scale = true;
+    assert_eq!(rig.deploy(&scaled), Completed);
+    rig.take_order();
+    assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+    assert_eq!(rig.take_order(), ["db:1", "api:1"]);
+}
