@@ -17,6 +17,8 @@ use swarm_types::spec::sidecar::{MAX_CHAIN, service_of};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Service, Task, TaskState};
 
+use crate::needs::links;
+
 pub use review::review_sidecars;
 
 /// The direct sidecars of the service with this name, with or without tasks.
@@ -41,7 +43,11 @@ fn primary_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v Service>
 
 /// The primary of a spec, then the primary of that service, and so on.
 pub(crate) fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Service> {
-    let first = primary_of(view, spec);
+    primaries_of(view, &spec.task)
+}
+
+fn primaries_of<'v>(view: &'v Snapshot, spec: &TaskSpec) -> Vec<&'v Service> {
+    let first = spec.primary().and_then(|name| view.service_by_name(name)).map(AsRef::as_ref);
     std::iter::successors(first, |it| primary_of(view, &it.spec)).take(MAX_CHAIN).collect()
 }
 
@@ -132,16 +138,30 @@ pub(crate) fn needs_health(sidecar: &Service, primary: &str) -> bool {
 ///   packets would then take the primary's link.
 /// - It shares the primary's processes, so the kernel would kill it without a grace period.
 /// - It waits for the primary's health.
+/// - It depends on a service that stops before the primary.
 pub(crate) fn outlives_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
-    let Some(primary) = spec.primary().and_then(|name| view.service_by_name(name)) else {
-        return false;
+    let primaries = primaries_of(view, spec);
+    let Some(root) = primaries.last() else { return false };
+    let stops_before_root = |other: &Service| {
+        if chain(view, &other.spec).iter().any(|it| it.id == root.id) {
+            needs_primary(view, other, &other.spec.task)
+        } else {
+            links(view, other).iter().any(|(it, _)| it.id == root.id)
+        }
     };
-    let mut primaries = chain(view, &primary.spec);
-    primaries.push(primary);
+    let mut dependencies = links(view, sidecar);
+    dependencies.retain(|(other, _)| primaries.iter().all(|it| it.id != other.id));
+    !needs_primary(view, sidecar, spec) && !dependencies.iter().any(|(it, _)| stops_before_root(it))
+}
+
+/// Whether the sidecar itself needs its primary until it has stopped.
+fn needs_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
+    let primaries = primaries_of(view, spec);
+    let Some(primary) = primaries.first() else { return false };
     let is_tunneled =
         spec.shares_network() && primaries.iter().any(|it| controls_network(&it.spec.task));
     let shares_processes = spec.container().is_some_and(|it| service_of(&it.pid).is_some());
-    !is_tunneled && !shares_processes && !needs_health(sidecar, &primary.spec.annotations.name)
+    is_tunneled || shares_processes || needs_health(sidecar, &primary.spec.annotations.name)
 }
 
 fn controls_network(spec: &TaskSpec) -> bool {

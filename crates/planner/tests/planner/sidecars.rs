@@ -144,6 +144,43 @@ fn sidecar_outlives_its_primary_unless_it_needs_it() {
 }
 
 #[test]
+fn sidecar_stops_first_if_its_dependency_stops_before_the_primary() {
+    fn depend(spec: &mut ServiceSpec, name: &str, condition: DependencyCondition) {
+        spec.depends_on.push(Dependency { service: name.to_owned(), condition, restart: false });
+    }
+    let strict_sibling: Edit = |it| {
+        join(it, "vpn");
+        depend(it, "vpn", DependencyCondition::Healthy);
+    };
+    let cases: [(&str, Edit, bool); 4] = [
+        ("unrelated", |_| {}, true),
+        ("dependent of the primary", |it| depend(it, "vpn", DependencyCondition::Started), false),
+        ("sibling that outlives it", |it| join(it, "vpn"), true),
+        ("sibling that stops first", strict_sibling, false),
+    ];
+    for (name, edit, outlives) in cases {
+        let needs_api: Edit = |it| depend(it, "api", DependencyCondition::Started);
+        let mut pair = Pair::new(World::new(1), 1, |_| {}, needs_api);
+        pair.world.service_of(1, |spec| {
+            "api".clone_into(&mut spec.annotations.name);
+            edit(spec);
+        });
+        let nested = pair.world.service_of(1, |spec| {
+            "nested".clone_into(&mut spec.annotations.name);
+            join(spec, "app");
+            needs_api(spec);
+        });
+
+        pair.run();
+
+        assert_eq!(pair.joined(), 1, "{name}");
+        for sidecar in [pair.app, nested] {
+            assert_eq!(pair.world.wanted_in(sidecar, 1).outlives_primary, outlives, "{name}");
+        }
+    }
+}
+
+#[test]
 fn sidecar_that_changes_with_its_primary_stays_until_that_task_stops() {
     let mut pair = Pair::new(World::new(1), 2, |_| {}, |_| {});
     pair.run();

@@ -25,6 +25,23 @@ class Event:
     text: str = ""
 
 
+def outlives_primary(services, name):
+    """Whether a sidecar stops after its primary, by docs/guides/sidecars.md."""
+    primary = services[name].primary()
+
+    def needs(it):
+        found = [it]
+        for known in found:
+            found += (services[known].dependencies().keys() & services.keys()) - set(found)
+        return found
+
+    def is_helper(it):
+        service = services[it]
+        return service.primary() == primary and service.dependencies()[primary]["condition"] == "service_started"
+
+    return all(is_helper(it) for it in needs(name) if it != primary and primary in needs(it))
+
+
 class Journal:
     def __init__(self, folder):
         self.folder = folder
@@ -99,7 +116,7 @@ class Journal:
                 awaited = AWAITED[dependency["condition"]]
                 if self.positions(other, "start") and self.precedes(name, "start", other, awaited):
                     yield f"{name}: starts before the {awaited} of {other}"
-                if other == service.primary() and awaited == "start":
+                if other == service.primary() and outlives_primary(services, name):
                     if self.precedes(name, "term", other, "exit"):
                         yield f"{name}: is stopped before the exit of its primary"
                 elif is_shutdown and self.precedes(other, "term", name, "exit"):
