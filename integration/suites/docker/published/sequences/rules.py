@@ -44,6 +44,9 @@ class Rules:
         if verb == "scale":
             self.replicas |= {name: int(count) for name, count in (it.split("=") for it in words)}
         if verb == "down":
+            if self.deployed and "orphans" in self.rows:
+                # Compose stops only the services of its file in order.
+                self.compose.write_services(subset(self.deployed, self.deployed))
             self.deployed = {}
             self.replicas = {}
             self.stopped = set()
