@@ -29,6 +29,8 @@ class Generator:
         # The row `shared-content`: the files edited since the last `up` of all services, and who has ever used each path.
         self.edited = set()
         self.users = {}
+        # The row `waiting-replicas`: how many replicas of each service may be running.
+        self.counts = {}
 
     def emit(self, verb, subject="", rest=""):
         self.steps.append(f"{verb} {subject} {rest}".strip())
@@ -182,12 +184,22 @@ class Generator:
             options.append("--pull=always")
         name, _ = self.pick()
         is_partial = self.chance(0.35) and not self.must_prune and not self.shares_edited_files(name)
+        self.limit_replicas()
         self.emit("up", " ".join(options + [name] * is_partial))
+        for it, service in self.services.items():
+            if not is_partial or it == name or it not in self.counts:
+                self.counts[it] = self.counts.get(it, 1) if service.replicas() is None else service.replicas()
         self.state = "up"
         self.is_deployed_as_written = not is_partial
         self.must_prune = False
         if not is_partial:
             self.edited = set()
+
+    def limit_replicas(self):
+        """Takes back the replicas that a release would add to a running service that may wait for another."""
+        for name, service in self.services.items():
+            if service.dependencies() and 0 < self.counts.get(name, 0) < (service.replicas() or 0):
+                self.emit("set", f"{name}.deploy.replicas", str(self.counts[name]))
 
     def shares_edited_files(self, name):
         chosen = self.project.with_dependencies([name])
@@ -206,12 +218,14 @@ class Generator:
     def down(self):
         self.emit("down")
         self.state = "down"
+        self.counts = {}
 
     def scale(self):
         # Compose makes the additional containers from its files, with the edits that wait for an `up`.
         is_ready = self.state == "up" and self.is_deployed_as_written
         name, _ = self.pick(lambda name, it: is_ready and self.may_scale(name, it))
-        self.emit("scale", f"{name}={self.draw.randint(0, 3)}")
+        self.counts[name] = self.draw.randint(0, 3)
+        self.emit("scale", f"{name}={self.counts[name]}")
 
     def crash(self):
         name, _ = self.pick(lambda name, it: self.state == "up" and self.is_deployed_as_written and not self.is_primary(name))
