@@ -128,12 +128,12 @@ fn init_container_completes_and_a_label_does_not_run_it_again() {
 fn draining_worker_misses_no_deadline() {
     scenario("draining_worker", WORKER, |shop| {
         shop.push("worker:1", Image::default().drains(Duration::from_secs(4)));
-        shop.push("worker:2", Image::default().drains(Duration::from_secs(4)));
+        shop.push("worker:2", Image::default().drains(Duration::from_secs(20)));
         shop.push("worker:3", Image::default());
         shop.given("TAG=1 swarm up");
 
         shop.run("TAG=2 swarm up --progress-deadline 2s");
-        shop.run("TAG=3 swarm up --timeout 2s");
+        shop.run("TAG=3 swarm up --timeout 10s");
     });
 }
 
