@@ -205,6 +205,7 @@ impl Fleet {
         let deadline = self.ticks + MAX_SETTLE_STEPS;
         while self.ticks < since + REST {
             assert!(self.ticks < deadline, "not at rest after {MAX_SETTLE_STEPS} steps");
+            self.adopt_cluster_time();
             self.step();
             if self.cluster.log.len() != length {
                 length = self.cluster.log.len();
@@ -215,12 +216,17 @@ impl Fleet {
         self.truth.check_end(&self.cluster, &self.agents, &self.managers);
     }
 
+    /// After a leader with a fast clock, the cluster's clock continues from the time that it has written.
+    /// Its last proposal may be committed after the faults have ended.
+    fn adopt_cluster_time(&mut self) {
+        self.wall = self.wall.max(self.cluster.view().at());
+    }
+
     /// Brings back what stands aside, with the right time.
     fn heal_faults(&mut self) {
         self.faults = false;
         self.follows_script = false;
-        // After a leader with a fast clock, the cluster's clock continues from the time that it has written.
-        self.wall = self.wall.max(self.cluster.view().at());
+        self.adopt_cluster_time();
         for manager in &mut self.managers {
             manager.up = true;
             manager.cut = false;
