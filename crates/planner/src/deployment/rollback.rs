@@ -105,7 +105,10 @@ pub(super) fn draft_resolved<'v>(
     for (name, earlier) in specs {
         let present = service_of(view, stack, &name);
         if is_one_shot(&release, &name, present, earlier.spec.as_ref()) {
-            let warning = present.and_then(|job| leave(&mut release, job, earlier.spec.as_ref()));
+            let warning = match present {
+                Some(job) => leave(&mut release, job, earlier.spec.as_ref()),
+                None => earlier.spec.is_some().then(|| stays_removed(&name)),
+            };
             release.objects.warnings.extend(warning.filter(|_| !restores_data));
             continue;
         }
@@ -400,6 +403,15 @@ fn leave(
         Notice::about(name, |name| {
             format!("job {name} keeps its newer spec, because a rollback starts no job")
         })
+    })
+}
+
+fn stays_removed(job: &str) -> Notice {
+    Notice::about(job, |name| {
+        format!(
+            "job {name} stays removed, because a rollback starts no job; a deploy of the earlier \
+             files runs it again"
+        )
     })
 }
 

@@ -6,7 +6,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
-use super::{Rig, service, stack, with_secret};
+use super::{MIGRATION_MODES, Rig, service, stack, with_migration, with_secret};
 
 fn release(version: &str, worker: &str) -> StackSpec {
     let services = [service("app", &format!("app:{version}")), service("worker", worker)];
@@ -162,4 +162,19 @@ fn rollback_undoes_a_release_that_only_changed_a_secret() {
     assert_eq!(rig.roll_back(Previous), Completed);
 
     assert_eq!((rig.newest().target_revision, rig.secrets()), (2, vec!["a".to_owned()]));
+}
+
+#[test]
+fn rollback_warns_that_a_removed_migration_stays_removed() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        assert_eq!(rig.deploy(&with_migration(mode, "ends:1", "app:1")), Completed);
+        let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+        rig.submit(&stack([service("app", "app:2")]), prune);
+        assert_eq!(rig.finish(), Completed);
+
+        let warnings = rig.plan_rollback(Previous).unwrap().warnings;
+
+        assert!(warnings.iter().any(|it| it.contains("stays removed")), "{mode:?}: {warnings:?}");
+    }
 }

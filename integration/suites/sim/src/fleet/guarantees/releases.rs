@@ -74,8 +74,9 @@ impl Guarantees {
             Intent::RollBackStack(revision) => {
                 let mut release =
                     self.releases.revisions.get(revision).cloned().unwrap_or_default();
-                release
-                    .retain(|name, _| !command.warns_of(&format!("{name} keeps its newer spec")));
+                for warning in ["keeps its newer spec", "stays removed"] {
+                    release.retain(|name, _| !command.warns_of(&format!("{name} {warning}")));
+                }
                 release.values_mut().for_each(|it| it.replicas = None);
                 release
             }
