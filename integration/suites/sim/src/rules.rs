@@ -11,7 +11,9 @@ use swarm_types::object::volume_operation::OperationPhase;
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::{RestartCondition, TaskSpec};
 use swarm_types::verdict::TaskVerdict;
-use swarm_types::{ClusterTime, NodeId, Object, Service, ServiceId, Task, TaskId, TaskState};
+use swarm_types::{
+    ClusterTime, NodeId, Object, Reason, Service, ServiceId, Task, TaskId, TaskState,
+};
 
 use crate::{cluster, feasibility};
 
@@ -242,7 +244,10 @@ fn fits_where_it_is_put(step: &Step<'_>, task: &Task) {
 /// Tasks of one spec follow each other in a place as often as the spec allows.
 fn restarts_as_often_as_it_may(view: &Snapshot, task: &Task) {
     let policy = &task.spec().restart;
-    let alike = same_place(view, task).filter(|it| it.spec_version() == task.spec_version());
+    // A replica that was scaled away and then added again is a new one.
+    let alike = same_place(view, task).filter(|it| {
+        it.spec_version() == task.spec_version() && it.desired_reason != Some(Reason::ScaledDown)
+    });
     // A stopped task uses no attempt. But without restarts, no task follows one that has run.
     let is_single = policy.condition == RestartCondition::None;
     let tried = |it: &&Arc<Task>| {
