@@ -55,7 +55,10 @@ impl Fleet {
         view.services().filter(|it| is_short(&view, it)).find_map(|service| {
             let has_reason = |task: &Task| {
                 if task.wanted() {
-                    !image(task.spec()).ends_with("good") || end::waits_rightly(&view, task)
+                    let agent = self.agents.iter().find(|it| Some(it.node) == task.node);
+                    !image(task.spec()).ends_with("good")
+                        || end::waits_rightly(&view, task)
+                        || agent.is_some_and(|it| it.disk.would_refuse_image(task))
                 } else {
                     let policy = &task.spec().restart;
                     policy.condition != RestartCondition::Any || policy.max_attempts > 0

@@ -125,6 +125,16 @@ impl Disk {
         })
     }
 
+    /// As [`Self::refuses_image`], but records nothing.
+    pub(crate) fn would_refuse_image(&self, task: &Task) -> bool {
+        task.volumes.iter().any(|volume| {
+            let both = volume.image_guard.as_ref().zip(self.copies.get(&volume.mount.name));
+            both.is_some_and(|(guard, copy)| {
+                guard.check(&mut copy.images.clone(), |it| it != copy.checkpoint()).is_some()
+            })
+        })
+    }
+
     /// Looks for changes of the copies of a task that has crashed.
     pub(crate) fn compare_checkpoints(&mut self, copies: &[CopyId]) {
         for copy in self.copies.values_mut().filter(|it| copies.contains(&it.mark.id)) {
