@@ -37,7 +37,7 @@ pub struct Runtime {
     pub(crate) logs: Arc<Catalog>,
     /// Receives the id of each container whose process has started.
     pub(crate) started: broadcast::Sender<String>,
-    /// Locks for starting and removing containers, by id.
+    /// Locks for starting and removing containers, by id. A stop waits for them.
     pub(crate) lives: Arc<Locks<()>>,
     pub(crate) images: Shared,
     pub(crate) clients: Clients,

@@ -199,15 +199,17 @@ impl Runtime {
         })
     }
 
-    /// Sends `signal`, or the container's own stop signal, and SIGKILL after `grace`.
+    /// Sends `signal`, or the container's own stop signal, and SIGKILL after `grace`. First waits for a start
+    /// that is under way, also for one whose caller has given up.
     ///
     /// Returns how the process ended. Returns `None` if the container was never started or lost its
     /// process.
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] when the container does not exist. [`Error::TimedOut`] when even SIGKILL
-    /// did not end the process in time, for example because it hangs in the kernel.
+    /// [`Error::NotFound`] when the container does not exist. [`Error::TimedOut`] when that start
+    /// takes too long, or when even SIGKILL did not end the process in time, for example because it hangs in
+    /// the kernel: call again.
     pub fn stop<'a>(
         &'a self,
         id: &'a str,
@@ -219,6 +221,9 @@ impl Runtime {
             if let Some(exit) = list::ended(&record) {
                 return Ok(Some(exit));
             }
+            // Until a start has created the process, a signal finds none.
+            let late = |_| Error::TimedOut { call: "start task", waited: PROCESS_TIMEOUT };
+            drop(tokio::time::timeout(PROCESS_TIMEOUT, self.lives.lock(id)).await.map_err(late)?);
             let own = list::extension(&record).stop_signal.parse().unwrap_or(Signal::TERM);
             let signal = signal.unwrap_or(own);
             if signal == Signal::KILL {

@@ -182,6 +182,29 @@ async fn cancelled_start_leaves_nothing_behind() {
     );
 }
 
+/// A start goes on after its caller has given up. The caller of a stop takes the container for ended.
+#[tokio::test]
+#[ignore = "needs root"]
+async fn no_process_runs_after_the_stop_of_a_cancelled_start() {
+    let world = World::with_busybox().await;
+    world.shell("whole", "exec sleep 600").await;
+    let start = Instant::now();
+    world.runtime.start("whole").await.unwrap();
+    let whole = start.elapsed();
+    for late in 0..10 {
+        let id = format!("given-up-{late}");
+        world.shell(&id, "exec sleep 600").await;
+        let _ = timeout(whole * late / 9, world.runtime.start(&id)).await;
+
+        world.runtime.stop(&id, None, Duration::ZERO).await.unwrap();
+
+        // This waits for the start.
+        world.runtime.reap(&id).await.unwrap();
+        let status = world.status(&id).await;
+        assert!(!matches!(status, Some(Status::Running { .. })), "{id}: {status:?}");
+    }
+}
+
 fn cgroups(world: &World) -> Vec<std::path::PathBuf> {
     let begun = (0..10).map(|late| format!("given-up-{late}"));
     begun.flat_map(|id| world.tenant.cgroups(&id)).collect()
