@@ -182,6 +182,12 @@ pub(crate) fn joined_tasks<'v>(view: &'v Snapshot, primary: &Task) -> Vec<&'v Ta
     joined
 }
 
+/// The task, then the one that it has joined, and so on.
+pub(crate) fn task_chain<'v>(view: &'v Snapshot, task: &'v Task) -> impl Iterator<Item = &'v Task> {
+    let primary_of = |task: &&Task| view.task(&task.primary?).map(AsRef::as_ref);
+    std::iter::successors(Some(task), primary_of).take(1 + MAX_CHAIN)
+}
+
 /// Whether an update is about to replace a primary of the task, and so the task too.
 pub(crate) fn is_replaced_with_primary(view: &Snapshot, task: &Task) -> bool {
     let primary_of = |task: &Task| view.task(&task.primary?);

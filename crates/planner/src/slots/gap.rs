@@ -135,7 +135,9 @@ impl<'v> ServiceSlots<'v> {
         let gap = |since, obstacle| Some(Gap { since, obstacle });
         // A task that stops may hold the port or the memory that its successor needs.
         let is_occupied = slot.tasks.iter().any(|it| it.may_run() && !view.is_lost(it));
-        let is_started = task.wanted() && task.may_have_process();
+        // A sidecar waits in the state STARTING until its primary runs.
+        let chain = || sidecars::task_chain(view, task);
+        let is_started = task.wanted() && chain().all(Task::may_have_process);
         let awaited = if is_started { Vec::new() } else { self.with_primaries(slot) };
         let drain = Drain::current(view, awaited.iter().copied(), now);
         let is_unplaced = task.wanted() && status.state < TaskState::Assigned;
@@ -174,7 +176,8 @@ impl<'v> ServiceSlots<'v> {
             return gap(drain.ends, Obstacle::Draining(drain));
         }
         let drained = Drain::last(view, awaited.into_iter()).map(|drain| drain.ends);
-        let ordered = task.desired_since.max(task.start_after).max(drained.unwrap_or_default());
+        let orders = chain().map(|it| it.desired_since.max(it.start_after));
+        let ordered = orders.chain(drained).max().unwrap_or_default();
         let since = if task.wanted() && task.has_run() { status.applied_at } else { ordered };
         gap(since, Obstacle::Starting(task))
     }

@@ -108,6 +108,10 @@ fn sidecar_waits_for_its_draining_primary() {
 
     rig.pass_quietly(25);
     rig.end_drains();
+    for _ in 0..5 {
+        rig.pass(1);
+        assert_eq!(rig.world.problems(), []);
+    }
 
     assert_eq!(rig.finish(), Completed);
 }

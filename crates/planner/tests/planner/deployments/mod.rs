@@ -284,7 +284,7 @@ impl Rig {
 
     /// Takes each task one step. A task with `crash` in its image fails after its start, one with `ends`
     /// completes, one with `missing` never gets its image, and one with `slow` never stops. A sidecar
-    /// fails in a `hostile` primary.
+    /// starts after its primary, and fails in a `hostile` one.
     fn run_agents(&mut self) {
         let view = self.world.view();
         for task in view.tasks().filter(|task| task.may_run() && !view.is_lost(task)) {
@@ -298,6 +298,9 @@ impl Rig {
                 (TaskState::Running, _) if !task.wanted() && has("slow") => continue,
                 _ if !task.wanted() => TaskState::Shutdown,
                 _ if has("missing") => TaskState::Preparing,
+                _ if primary.is_some_and(|it| it.status.state < TaskState::Running) => {
+                    task.desired.min(TaskState::Starting)
+                }
                 (TaskState::Running, _) if has("crash") || is_harmed => TaskState::Failed,
                 (TaskState::Running, _) if has("ends") => TaskState::Complete,
                 (_, desired) => desired.min(TaskState::Running),
