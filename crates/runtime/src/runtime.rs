@@ -37,8 +37,10 @@ pub struct Runtime {
     pub(crate) logs: Arc<Catalog>,
     /// Receives the id of each container whose process has started.
     pub(crate) started: broadcast::Sender<String>,
-    /// Locks for starting and removing containers, by id. A stop waits for them.
+    /// Locks for starting and removing containers, by id.
     pub(crate) lives: Arc<Locks<()>>,
+    /// Locks that only starts hold, by id. A copy of files can hold one of `lives` for any time.
+    pub(crate) starting: Arc<Locks<()>>,
     pub(crate) images: Shared,
     pub(crate) clients: Clients,
     /// Locks for changing a volume or creating a container with it, by name.
@@ -101,6 +103,7 @@ impl Runtime {
                 walks: Arc::new(Pool::new(MAX_WALKS, MAX_WALKS / 4)),
                 started: broadcast::Sender::new(STARTS_BACKLOG),
                 lives: Arc::default(),
+                starting: Arc::default(),
                 images,
                 clients: Clients::default(),
                 volumes: Arc::default(),

@@ -101,8 +101,9 @@ impl Containerd {
         }
     }
 
+    /// Also true if the task is about to get one.
     pub(super) async fn has_process(&self, task: TaskId) -> Result<bool, ExecError> {
-        Ok(self.pid(task).await?.is_some())
+        Ok(self.runtime.has_pending_start(task.as_str()) || self.pid(task).await?.is_some())
     }
 
     async fn pid(&self, task: TaskId) -> Result<Option<u32>, ExecError> {

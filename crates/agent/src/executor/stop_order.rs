@@ -110,6 +110,7 @@ impl Containerd {
 
     /// Also resolves if containerd fails. [`Self::stop_in_turn`] then finds a sidecar that still runs.
     async fn exited(&self, task: TaskId) {
+        let _ = self.runtime.await_pending_start(task.as_str()).await;
         if self.has_process(task).await.unwrap_or(false) {
             let _ = self.runtime.wait(task.as_str()).await;
         }

@@ -60,6 +60,7 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<u32, Error>> {
         Box::pin(async move {
             let turn = self.lives.lock(id).await;
+            let under_way = self.starting.lock(id).await;
             let record = self.container(id).await?;
             let task = self.process(id).await?;
             match list::status(task.as_ref(), &record) {
@@ -78,10 +79,30 @@ impl Runtime {
             let runtime = self.clone();
             let id = id.to_owned();
             let begun = async move {
-                let _held = (turn, permit);
+                let _held = (turn, under_way, permit);
                 runtime.begin(&id, &record, task.is_some(), permitted).await
             };
             to_the_end("start task", begun).await
+        })
+    }
+
+    /// Whether a start is under way, also one whose caller has given up. A container without a process may
+    /// then be about to get one.
+    #[must_use]
+    pub fn has_pending_start(&self, id: &str) -> bool {
+        self.starting.try_lock(id).is_none()
+    }
+
+    /// Waits for the end of a [pending start](Self::has_pending_start).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TimedOut`] after a minute: call again.
+    pub fn await_pending_start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let over = tokio::time::timeout(PROCESS_TIMEOUT, self.starting.lock(id)).await;
+            over.map(drop)
+                .map_err(|_| Error::TimedOut { call: "start task", waited: PROCESS_TIMEOUT })
         })
     }
 
@@ -199,15 +220,15 @@ impl Runtime {
         })
     }
 
-    /// Sends `signal`, or the container's own stop signal, and SIGKILL after `grace`. First waits for a start
-    /// that is under way, also for one whose caller has given up.
+    /// Sends `signal`, or the container's own stop signal, and SIGKILL after `grace`. Calls
+    /// [`Self::await_pending_start`] first.
     ///
     /// Returns how the process ended. Returns `None` if the container was never started or lost its
     /// process.
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] when the container does not exist. [`Error::TimedOut`] when that start
+    /// [`Error::NotFound`] when the container does not exist. [`Error::TimedOut`] when a start
     /// takes too long, or when even SIGKILL did not end the process in time, for example because it hangs in
     /// the kernel: call again.
     pub fn stop<'a>(
@@ -221,9 +242,7 @@ impl Runtime {
             if let Some(exit) = list::ended(&record) {
                 return Ok(Some(exit));
             }
-            // Until a start has created the process, a signal finds none.
-            let late = |_| Error::TimedOut { call: "start task", waited: PROCESS_TIMEOUT };
-            drop(tokio::time::timeout(PROCESS_TIMEOUT, self.lives.lock(id)).await.map_err(late)?);
+            self.await_pending_start(id).await?;
             let own = list::extension(&record).stop_signal.parse().unwrap_or(Signal::TERM);
             let signal = signal.unwrap_or(own);
             if signal == Signal::KILL {
