@@ -35,6 +35,8 @@ pub(crate) struct World {
     pub(crate) no_stop: bool,
     /// True while no container can be started, with a permanent error.
     pub(crate) no_start: bool,
+    /// True while the answer to each start is lost.
+    pub(crate) mute_start: bool,
     /// True if containers can start again.
     pub(crate) restartable: bool,
     /// The result of its probes; `None` without a health check.
@@ -157,7 +159,7 @@ impl Executor for Fake {
         if self.container(task.id).ok_or(ExecError::Gone)? == Container::Made {
             self.set(task, Container::Running);
         }
-        Ok(PID)
+        if self.0.borrow().mute_start { Err(ExecError::Away("no answer".into())) } else { Ok(PID) }
     }
 
     async fn denied_mount(&self, _: &Task) -> Option<AccessFault> {

@@ -51,10 +51,15 @@ impl<E: Executor> Runner<E> {
             None => "unhealthy".to_owned(),
         };
         warn!(task = %self.task, cause, "restarts a task in place, because no manager answers");
-        let started = self.executor.restart(task, grace(task)).await.inspect_err(|error| {
-            warn!(task = %self.task, error = error.in_full(), "cannot restart a task in place");
-        });
-        let pid = started.ok()?;
+        let pid = match self.executor.restart(task, grace(task)).await {
+            Ok(pid) => pid,
+            Err(error) => {
+                warn!(task = %self.task, error = error.in_full(), "cannot restart a task in place");
+                // The process may have started although containerd did not answer.
+                let stopped = self.executor.stop(self.task, grace(task)).await;
+                return stopped.err().map(|error| Done::Again("stop", error));
+            }
+        };
         let restarts = self.status.restarts.saturating_add(1);
         Some(Done::Entered(Box::new(TaskStatus {
             at: Timestamp::now(),

@@ -113,3 +113,16 @@ async fn local_clients_see_the_exit_before_the_restart() {
         assert_eq!((status.is_restarting(), status.restarts), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn task_does_not_end_while_an_unanswered_restart_may_run() {
+    let task = plain(1);
+    let bench = running(&task).await;
+    bench.fake.change(|world| (world.mute_start, world.no_stop) = (true, true));
+
+    bench.fake.set(&task, Container::Ended(1));
+    sleep(60 * SECOND).await;
+
+    assert_eq!(bench.fake.get(&task), Some(Container::Running));
+    assert_eq!(bench.reporter.status(task.id).unwrap().state, TaskState::Running);
+}
