@@ -190,10 +190,7 @@ pub(crate) fn task_chain<'v>(view: &'v Snapshot, task: &'v Task) -> impl Iterato
 
 /// Whether an update is about to replace a primary of the task, and so the task too.
 pub(crate) fn is_replaced_with_primary(view: &Snapshot, task: &Task) -> bool {
-    let primary_of = |task: &Task| view.task(&task.primary?);
-    let mut primaries =
-        std::iter::successors(primary_of(task), |it| primary_of(it)).take(MAX_CHAIN);
-    primaries.any(|primary| {
+    task_chain(view, task).skip(1).any(|primary| {
         let service = primary.service().and_then(|id| view.service(&id));
         service
             .is_some_and(|it| !it.is_paused() && primary.template.difference(it) == SpecDiff::More)

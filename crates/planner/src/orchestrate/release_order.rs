@@ -6,7 +6,9 @@
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
-use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentState, RolloutState,
+};
 use swarm_types::spec::service::{DependencyCondition, PublishMode};
 use swarm_types::spec::task::Reservations;
 use swarm_types::{Deployment, Service, Task, TaskState};
@@ -14,30 +16,61 @@ use swarm_types::{Deployment, Service, Task, TaskState};
 use crate::constraint::has_node;
 use crate::needs::links;
 use crate::plan_builder::UnmetDependency;
-use crate::sidecars::{chain, has_yet_to_follow};
+use crate::sidecars::{chain, has_yet_to_follow, is_live, task_chain};
 use crate::slots::{ServiceSlots, Slot};
-use crate::stack::{newest, was_only_awaited};
+use crate::stack::{is_unfinished, newest, was_only_awaited};
 
 /// The nearest dependency that restarts together with the service, and is not back yet.
 pub(super) fn restarting_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let mut links = links(view, service);
-    // The rule for migrations is stricter, and a sidecar waits for its primary in each slot.
     let primaries = chain(view, &service.spec);
+    let is_primary = |other: &Service| primaries.iter().any(|it| it.id == other.id);
+    // The rule for migrations is stricter, and most sidecars follow their primary in each slot.
     links.retain(|(other, condition)| {
         *condition != DependencyCondition::Completed
             && !other.is_stopped()
-            && primaries.iter().all(|it| it.id != other.id)
+            && (!is_primary(other) || is_only_for_new_tasks(view, service))
             && restarts_with(view, service, other)
     });
     if links.is_empty() || !has_tasks_to_start(view, service) {
         return None;
     }
     let (other, condition) = links.into_iter().find(|(other, condition)| {
-        !is_back(view, other, *condition) && !would_deadlock(view, service, other)
+        let is_ready = if is_primary(other) && !service.spec.mode.is_job() {
+            has_updated_slot(view, other)
+        } else {
+            is_back(view, other, *condition)
+        };
+        !is_ready && !would_deadlock(view, service, other)
     })?;
     let name = other.spec.annotations.name.clone();
     let fault = TaskFault::AwaitsDependency { service: name.clone(), condition };
     Some(UnmetDependency { service: name, fault, is_of_release: true })
+}
+
+/// Whether the primary's old tasks can do without a sidecar that an unfinished deployment starts: it is a job,
+/// or it is new and takes the place of no other.
+fn is_only_for_new_tasks(view: &Snapshot, sidecar: &Service) -> bool {
+    let deployment = newest(view, sidecar.spec.annotations.stack()).filter(|it| is_unfinished(it));
+    let Some(deployment) = deployment else { return false };
+    let Some((entry, _)) = deployment.service(&sidecar.spec.annotations.name) else { return false };
+    let was_sidecar = |it: &DeployedService| {
+        it.before.as_ref().is_some_and(|it| it.task.primary() == sidecar.spec.task.primary())
+    };
+    let mut removed = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
+    entry.action != DeployAction::Keep
+        && (entry.is_one_shot(Some(sidecar)) || !was_sidecar(entry) && !removed.any(was_sidecar))
+}
+
+/// Whether a slot of a primary has only a task of its current spec to join. A sidecar cannot wait for more:
+/// that task may need it to become healthy, and the update needs that to go on.
+fn has_updated_slot(view: &Snapshot, primary: &Service) -> bool {
+    let slots = ServiceSlots::of(view, primary);
+    slots.all.iter().any(|slot| {
+        let mut live = slot.tasks.iter().filter(|it| is_live(it)).peekable();
+        live.peek().is_some()
+            && live.all(|task| slots.is_current(task) && task_chain(view, task).all(is_live))
+    })
 }
 
 /// Whether `other` has an unfinished rollout that belongs to the same change as the service's.

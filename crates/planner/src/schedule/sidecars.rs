@@ -122,8 +122,11 @@ fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Tas
         return task
             .ok_or_else(|| TaskFault::TargetNotRunning { task: target, service: name.to_owned() });
     }
-    // During an update of the primary, the task that serves comes before its successor.
-    let best = live.max_by_key(|it| (!view.is_lost(it), it.slot == waiting.slot, it.desired));
+    // During an update of the primary, the task that serves comes before its successor. A job takes an
+    // updated one, which stays.
+    let best = live.max_by_key(|it| {
+        (!view.is_lost(it), it.slot == waiting.slot, it.desired, it.is_up_to_date(primary))
+    });
     let on_node = waiting.node.is_some();
     let slot = (!on_node && waiting.job_iteration.is_none()).then_some(waiting.slot);
     let awaits =

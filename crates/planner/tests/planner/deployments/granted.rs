@@ -40,7 +40,7 @@ impl Rig {
 
     /// Lets the minutes pass, in which nothing may count as a problem.
     #[track_caller]
-    fn pass_quietly(&mut self, minutes: u32) {
+    pub(super) fn pass_quietly(&mut self, minutes: u32) {
         for _ in 0..minutes {
             self.pass_minutes(1);
             let problems = self.world.problems();
@@ -48,7 +48,7 @@ impl Rig {
         }
     }
 
-    fn end_drains(&mut self) {
+    pub(super) fn end_drains(&mut self) {
         for task in self.world.view().tasks().filter(|it| !it.wanted() && it.may_run()) {
             self.world.report(task.id, TaskState::Shutdown);
         }

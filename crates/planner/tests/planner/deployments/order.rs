@@ -3,8 +3,9 @@
 use swarm_planner::Scope;
 use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack};
 use swarm_types::spec::service::DependencyCondition::{Healthy, Started};
-use swarm_types::spec::service::FailureAction;
+use swarm_types::spec::service::{FailureAction, PortConfig, PublishMode};
 
+use super::failures::database;
 use super::*;
 
 fn after(name: &str, image: &str, needs: &[&str]) -> StackServiceSpec {
@@ -110,6 +111,149 @@ fn migration_waits_for_its_database() {
 
         assert_eq!(rig.take_order(), ["db:2", "m:2-ends", "app:2"], "{mode:?}");
     }
+}
+
+fn sidecar_of(primary: &str, mut it: StackServiceSpec) -> StackServiceSpec {
+    container(&mut it.spec).network_mode = format!("service:{primary}");
+    it
+}
+
+fn single(name: &str, image: &str) -> StackServiceSpec {
+    let mut it = service(name, image);
+    it.spec.mode = ServiceMode::Replicated { replicas: 1 };
+    it
+}
+
+/// Pairs of files, of which the second gives `vpn` the image `new` and the sidecar `app`.
+fn added_sidecars(new: &str) -> [(&'static str, StackSpec, StackSpec); 3] {
+    let vpn = |image| single("vpn", image);
+    let app = |primary| sidecar_of(primary, single("app", "app:1"));
+    let relay = || sidecar_of("vpn", single("relay", "relay:1"));
+    [
+        ("created", stack([vpn("slow:1")]), stack([app("vpn"), vpn(new)])),
+        ("joins", stack([single("app", "app:1"), vpn("slow:1")]), stack([app("vpn"), vpn(new)])),
+        ("chain", stack([relay(), vpn("slow:1")]), stack([app("relay"), relay(), vpn(new)])),
+    ]
+}
+
+#[test]
+fn new_sidecar_waits_quietly_and_starts_once_in_the_new_task_of_its_primary() {
+    for (case, mut before, after) in added_sidecars("vpn:2") {
+        let vpn = before.services.last_mut().unwrap();
+        container(&mut vpn.spec).stop_grace_period = 600 * SECOND;
+        let mut rig = Rig::after_deploy(&before);
+
+        rig.submit(&after, DeployOptions::default());
+        rig.pass_quietly(5);
+        rig.end_drains();
+
+        assert_eq!(rig.finish(), Completed, "{case}");
+        assert_eq!(rig.started("app").len(), 1, "{case}: {:?}", rig.starts);
+        assert_eq!(rig.take_order()[0], "vpn:2", "{case}");
+    }
+}
+
+#[test]
+fn primary_that_cannot_start_is_blamed_and_its_new_sidecar_never_runs() {
+    for (case, before, after) in added_sidecars("vpn:missing") {
+        let mut rig = Rig::after_deploy(&before);
+
+        rig.submit(
+            &after,
+            DeployOptions { failure_action: FailureAction::Pause, ..Default::default() },
+        );
+
+        assert_eq!(rig.finish(), Failed, "{case}");
+        rig.pass(30);
+        let is_blamed = |name: &str| rig.blamed().iter().any(|it| it == name);
+        assert!(is_blamed("vpn") && !is_blamed("app"), "{case}: {:?}", rig.blamed());
+        assert_eq!(rig.starts, [], "{case}");
+    }
+}
+
+#[test]
+fn migration_runs_in_a_new_task_of_its_primary() {
+    for mode in MIGRATION_MODES {
+        let files = |tag: u32| {
+            let mut files = with_migration(mode, &format!("m:{tag}-ends"), &format!("app:{tag}"));
+            files.services[1] = sidecar_of("vpn", files.services[1].clone());
+            let mut vpn = service("vpn", &format!("vpn:{tag}"));
+            if mode.is_global() {
+                vpn.spec.mode = ServiceMode::Global;
+            }
+            files.services.push(vpn);
+            files
+        };
+        let mut rig = Rig::after_deploy(&files(1));
+
+        assert_eq!(rig.deploy(&files(2)), Completed);
+
+        let view = rig.world.view();
+        let runs = rig.starts.iter().filter(|(_, it)| it == "m:2-ends");
+        let primaries = runs.map(|(run, _)| view.task(run).and_then(|it| view.task(&it.primary?)));
+        let mut images = Vec::from_iter(primaries.map(|it| it.map(|it| image(it))));
+        images.dedup();
+        assert_eq!(images, [Some("vpn:2".to_owned())], "{mode:?}");
+    }
+}
+
+fn with_host_port(mut it: StackServiceSpec) -> StackServiceSpec {
+    let mode = PublishMode::Host;
+    let port = PortConfig { target: 80, published: 8080, mode, ..PortConfig::default() };
+    it.spec.endpoint.ports.push(port);
+    it
+}
+
+#[test]
+fn new_sidecar_does_not_wait_for_a_primary_that_needs_its_port() {
+    let before = stack([with_host_port(service("app", "app:1")), service("vpn", "vpn:1")]);
+    let app = sidecar_of("vpn", service("app", "app:1"));
+    let mut rig = Rig::after_deploy(&before);
+
+    assert_eq!(rig.deploy(&stack([app, with_host_port(service("vpn", "vpn:2"))])), Completed);
+}
+
+#[test]
+fn renamed_sidecar_serves_the_old_task_of_its_primary() {
+    let files = |name, app| stack([single("app", app), sidecar_of("app", single(name, "proxy:1"))]);
+    let mut rig = Rig::after_deploy(&files("proxy", "app:1"));
+
+    let options = DeployOptions { prune: true, ..DeployOptions::default() };
+    rig.submit(&files("pgproxy", "app:missing"), options);
+    rig.pass(10);
+
+    assert_eq!(rig.running(), ["app:1", "proxy:1"]);
+}
+
+#[test]
+fn new_sidecar_hands_its_volume_over_to_its_primary() {
+    let with_data = |mut it: StackServiceSpec| {
+        database(&mut it);
+        it
+    };
+    let before = stack([with_data(single("app", "x:1")), single("vpn", "vpn:1")]);
+    let app = sidecar_of("vpn", single("app", "app:1"));
+    let mut rig = Rig::after_deploy(&before);
+
+    assert_eq!(rig.deploy(&stack([app, with_data(single("vpn", "x:1"))])), Completed);
+}
+
+#[test]
+fn crashed_sidecar_returns_while_the_release_holds_its_primary_back() {
+    let files = |migration, app| {
+        let mut files = with_migration(MIGRATION_MODES[0], migration, app);
+        files.services.push(sidecar_of("app", service("proxy", "proxy:1")));
+        files
+    };
+    let mut rig = Rig::after_deploy(&files("m:1-ends", "app:1"));
+    rig.submit(&files("m:2", "app:2"), DeployOptions::default());
+    rig.pass(5);
+
+    let proxy = rig.world.wanted_in(rig.service("proxy").id, 1).id;
+    rig.world.report(proxy, TaskState::Failed);
+    rig.pass(15);
+
+    assert_eq!(rig.take_order(), ["m:2", "proxy:1"]);
 }
 
 #[test]
