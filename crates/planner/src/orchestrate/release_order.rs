@@ -143,11 +143,17 @@ fn is_back(view: &Snapshot, service: &Service, condition: DependencyCondition) -
 }
 
 /// Whether `other` in turn waits for the service: by `depends_on`, or for something that an old task holds.
+/// That task can also belong to a service that waits for this one.
 fn would_deadlock(view: &Snapshot, service: &Service, other: &Service) -> bool {
-    let slots = ServiceSlots::of(view, service);
-    let mut old = slots.all.iter().flat_map(|slot| slots.outdated(slot));
+    let blocks = |holder: &Service| {
+        let slots = ServiceSlots::of(view, holder);
+        let mut old = slots.all.iter().flat_map(|slot| slots.outdated(slot));
+        old.any(|task| is_in_the_way(view, task, other))
+    };
+    let mut followers = view.followers(&service.spec.annotations.name);
     links(view, other).iter().any(|(it, _)| it.id == service.id)
-        || old.any(|task| is_in_the_way(view, task, other))
+        || blocks(service)
+        || followers.any(blocks)
 }
 
 /// Whether a task of `waiting` finds no node or address, possibly because of what `old` holds: a port of its

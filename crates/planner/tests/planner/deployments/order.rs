@@ -214,6 +214,27 @@ fn new_sidecar_does_not_wait_for_a_primary_that_needs_its_port() {
 }
 
 #[test]
+fn migration_does_not_wait_for_a_service_that_needs_the_port_of_its_dependent() {
+    for is_sidecar in [false, true] {
+        let files = |tag: u32, port_owner: usize| {
+            let mode = MIGRATION_MODES[1];
+            let mut files = with_migration(mode, &format!("m:{tag}-ends"), &format!("app:{tag}"));
+            if is_sidecar {
+                files.services[1] = sidecar_of("db", files.services[1].clone());
+            } else {
+                files.services[1].spec.depends_on = after("", "", &["db"]).spec.depends_on;
+            }
+            files.services.push(service("db", &format!("db:{tag}")));
+            files.services[port_owner] = with_host_port(files.services[port_owner].clone());
+            files
+        };
+        let mut rig = Rig::after_deploy(&files(1, 0));
+
+        assert_eq!(rig.deploy(&files(2, 2)), Completed, "{is_sidecar}");
+    }
+}
+
+#[test]
 fn renamed_sidecar_serves_the_old_task_of_its_primary() {
     let files = |name, app| stack([single("app", app), sidecar_of("app", single(name, "proxy:1"))]);
     let mut rig = Rig::after_deploy(&files("proxy", "app:1"));
