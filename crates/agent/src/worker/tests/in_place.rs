@@ -118,7 +118,8 @@ async fn local_clients_see_the_exit_before_the_restart() {
 async fn task_does_not_end_while_an_unanswered_restart_may_run() {
     let task = plain(1);
     let bench = running(&task).await;
-    bench.fake.change(|world| (world.mute_start, world.no_stop) = (true, true));
+    bench.fake.change(|world| world.mute_start = true);
+    bench.fake.change(|world| world.no_stop = true);
 
     bench.fake.set(&task, Container::Ended(1));
     sleep(60 * SECOND).await;
