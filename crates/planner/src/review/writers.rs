@@ -15,8 +15,8 @@ use crate::mounts::was_created_with_options;
 use crate::slots::is_finished;
 use crate::volumes::instances::Instances;
 use crate::volumes::writers::{
-    Data, WriterIndex, container_host, describe_several, is_declared, is_one_off, is_single,
-    on_foreign_storage, repeats, second_writer, written,
+    Data, WriterIndex, container_host, describe_several, has_stopped_writing, is_declared,
+    is_one_off, is_single, on_foreign_storage, repeats, second_writer, written,
 };
 
 /// An undeclared writer that a request adds.
@@ -143,7 +143,10 @@ impl Case<'_> {
             _ => false,
         };
         let is_added = |it: &Service| self.joined.contains(&it.id);
-        writers.retain(|it| is_added(it) || !is_finished(view, it));
+        // `swarm run --like` is how a user repairs the files of a server that has given up.
+        let is_repair = writers.iter().filter(|it| is_added(it)).all(|it| is_one_off(it));
+        let has_stopped = if is_repair { is_finished } else { has_stopped_writing };
+        writers.retain(|it| is_added(it) || !has_stopped(view, it));
         let findings = writers.iter().filter(|it| is_added(it)).filter_map(|&new| {
             let rivals = if is_owned { writers.clone() } else { on_foreign_storage(new, &writers) };
             let names = describe_several(view, data, &rivals)?;

@@ -17,7 +17,8 @@ use swarm_types::{Change, Node, Service};
 
 use super::folders::Home;
 use super::writers::{
-    Data, Write, image_name, is_build, is_one_off, is_single, repository, written,
+    Data, Write, has_stopped_writing, image_name, is_build, is_one_off, is_single, repository,
+    written,
 };
 use crate::constraint;
 use crate::known_image::{has_data_path, known_image};
@@ -244,7 +245,7 @@ impl<'v> Instances<'v> {
     /// The same for all services that mount a volume, after a change of its labels or its scope.
     pub(crate) fn added_on(&self, before: &Instances<'_>, volume: &str) -> Vec<Clash<'v>> {
         let users = self.view.possible_users(volume).into_iter();
-        let running = users.filter(|it| !is_finished(self.view, it));
+        let running = users.filter(|it| !has_stopped_writing(self.view, it));
         running.flat_map(|it| self.added(before, it)).collect()
     }
 
@@ -322,7 +323,7 @@ impl<'v> Instances<'v> {
                         || may_share_node(view, service, other.service))
             };
             own.iter().any(|one| other.locations.iter().any(|theirs| is_same(one, theirs)))
-                && !is_finished(view, other.service)
+                && !has_stopped_writing(view, other.service)
         };
         let mut rivals = Vec::new();
         if let Data::Volume(name) | Data::Unmanaged(name) = data {

@@ -12,9 +12,9 @@ use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
-use swarm_types::{Deployment, Service, ServiceId};
+use swarm_types::{Deployment, Service, ServiceId, ServiceKind};
 
 use super::creation::initial_scope;
 use super::members::slot_numbers;
@@ -22,6 +22,7 @@ use crate::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
     was_created_with_options,
 };
+use crate::slots::is_finished;
 use crate::stack::in_force;
 
 /// Maximum number of writers that a message names.
@@ -194,6 +195,13 @@ impl<'s> Mounter<'s> {
             Some((Data::at(mount, &source)?, mount))
         })
     }
+}
+
+/// Whether a service has stopped writing until its spec changes. A server that has given up has not: the start
+/// of its stack brings it back.
+pub(crate) fn has_stopped_writing(view: &Snapshot, service: &Service) -> bool {
+    let is_off = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+    (is_off || service.kind == ServiceKind::OneShot) && is_finished(view, service)
 }
 
 /// Finds the writers in one state. It reads each spec once.

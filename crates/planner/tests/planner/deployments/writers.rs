@@ -55,6 +55,35 @@ fn new_writer_is_refused_only_beside_a_left_over_writer() {
     }
 }
 
+/// `swarm stack start` would bring it back.
+#[test]
+fn server_that_has_given_up_still_counts_as_a_writer() {
+    let mut db = writer("db", "db:1", "pg");
+    db.spec.task.restart.condition = RestartCondition::None;
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([db]));
+    let task = rig.world.wanted_in(rig.service("db").id, 1).id;
+    rig.world.report(task, TaskState::Failed);
+    rig.pass(10);
+    assert_eq!(rig.running(), [""; 0]);
+    let renamed = writer("pg", "db:1", "pg");
+    let mut elsewhere = renamed.spec.clone();
+    elsewhere.annotations = Annotations { name: "pg".to_owned(), ..Annotations::default() };
+    let mut repair = ServiceSpec {
+        mode: MIGRATION_MODES[1],
+        update: None,
+        rollback: None,
+        ..renamed.spec.clone()
+    };
+    repair.task.restart.condition = RestartCondition::None;
+    container(&mut repair).attached = true;
+    let id = rig.ids.draw();
+
+    assert_eq!(verdict(&rig.admit(Submission::CreateService(id, repair))), "silent");
+    assert_eq!(verdict(&rig.plan(&stack([renamed]), DeployOptions::default())), "refused");
+    assert_eq!(verdict(&rig.admit(Submission::CreateService(id, elsewhere))), "refused");
+}
+
 #[test]
 fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
     let db = || writer("db", "db:1", "pg");
