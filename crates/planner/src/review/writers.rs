@@ -88,12 +88,16 @@ fn second_instances(
         .collect()
 }
 
-/// Services that begin to write beside others.
+/// Services that begin to write beside others, or do so again.
 fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     let mut joined: BTreeMap<Data, BTreeSet<ServiceId>> = BTreeMap::new();
     let mut stacks = BTreeSet::new();
     for (old, new) in effect.services() {
-        let known = old.map(|old| written(after, new.id, old)).unwrap_or_default();
+        let runs_again =
+            effect.before.service(&new.id).is_some_and(|it| has_stopped_writing(effect.before, it))
+                && !is_finished(after, new);
+        let known =
+            old.filter(|_| !runs_again).map(|old| written(after, new.id, old)).unwrap_or_default();
         let has_peers = !new.spec.annotations.stack().is_empty() || is_one_off(new);
         stacks.insert(new.spec.annotations.stack());
         for data in written(after, new.id, &new.spec).into_keys() {

@@ -85,6 +85,19 @@ fn server_that_has_given_up_still_counts_as_a_writer() {
 }
 
 #[test]
+fn finished_writer_is_checked_when_it_runs_again() {
+    let mut import = writer("import", "db:ends", "pg");
+    import.spec.task.restart.condition = RestartCondition::None;
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([import.clone()]));
+    assert_eq!(rig.deploy(&stack([writer("db", "db:1", "pg")])), DeploymentState::Completed);
+    container(&mut import.spec).image = "db:2-ends".to_owned();
+
+    assert_eq!(verdict(&rig.plan_update("import", |it| it.task.force_update += 1)), "warned");
+    assert_eq!(verdict(&rig.plan(&stack([import]), DeployOptions::default())), "refused");
+}
+
+#[test]
 fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
     let db = || writer("db", "db:1", "pg");
     for before in [stack([db()]), stack([db(), writer("new", "db:1", "other")])] {
