@@ -1,6 +1,8 @@
 //! Plans the slots of a service, whatever its mode.
 
-use swarm_types::Reason;
+use swarm_state::Snapshot;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Reason, Service};
 
 use super::dependencies::waits_for_itself;
 use super::desired::DesiredService;
@@ -13,6 +15,7 @@ use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::slots::Slot;
 use crate::volumes::handover::is_handed_over;
 use crate::volumes::images::refusal;
+use crate::volumes::instances::Instances;
 
 /// Result of planning the slots of a service.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,6 +63,8 @@ pub(super) fn serve(
     // While an update is paused or waits, new slots get the same spec as the existing ones.
     let again =
         stay.iter().flat_map(|slot| slot.wanted()).find(|task| desired.keeps_spec(builder, task));
+    let again = again
+        .filter(|_| !fill.is_empty() && can_scale_previous_spec(builder.view, desired.service));
     for (index, slot) in fill.iter().enumerate() {
         if slot.newest().is_some_and(|newest| builder.touched(newest.id)) {
             continue;
@@ -80,6 +85,15 @@ pub(super) fn serve(
         }
     }
     Served::Slots
+}
+
+/// Whether the previous spec can have the current number of replicas without a second writer. Admission has
+/// checked that number only for the current spec.
+fn can_scale_previous_spec(view: &Snapshot, service: &Service) -> bool {
+    service.rollback_target().is_some_and(|previous| {
+        let spec = ServiceSpec { mode: service.spec.mode, ..ServiceSpec::clone(&previous.spec) };
+        Instances::new(view).clashes(&Service { spec, ..service.clone() }).is_empty()
+    })
 }
 
 /// Stops the old tasks whose volume another service needs before this update can go on.

@@ -98,6 +98,25 @@ fn finished_writer_is_checked_when_it_runs_again() {
 }
 
 #[test]
+fn added_replicas_do_not_bridge_a_wait_on_the_volume_of_the_old_spec() {
+    let mut before = with_migration(MIGRATION_MODES[1], "m:1-ends", "app:1");
+    let dependencies = before.services[0].spec.depends_on.clone();
+    before.services[0] = writer("app", "app:1", "sqlite");
+    before.services[0].spec.depends_on = dependencies;
+    let mut rig = Rig::new(1);
+    assert_eq!(rig.deploy(&before), DeploymentState::Completed);
+
+    rig.submit(&with_migration(MIGRATION_MODES[1], "m:2", "app:2"), DeployOptions::default());
+    rig.pass(20);
+
+    assert_eq!(rig.started("app"), ["app:1"]);
+    let migration = rig.world.wanted(rig.service("migrate").id).pop().unwrap().id;
+    rig.world.report(migration, TaskState::Complete);
+    assert_eq!(rig.finish(), DeploymentState::Completed);
+    assert_eq!(rig.running(), ["app:2", "app:2"]);
+}
+
+#[test]
 fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
     let db = || writer("db", "db:1", "pg");
     for before in [stack([db()]), stack([db(), writer("new", "db:1", "other")])] {
