@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use swarm_planner::{Observations, problems};
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Service, Task, TaskState};
+use swarm_types::{Service, ServiceKind, Task, TaskState};
 
 use super::{describe, image, replicas};
 use crate::{Fleet, end};
@@ -52,7 +53,13 @@ impl Fleet {
         let now = self.cluster.now.max(view.at());
         let voters = self.managers.len();
         let problems = problems(&view, &Observations { now, voters, ..Observations::default() });
-        view.services().filter(|it| is_short(&view, it)).find_map(|service| {
+        // A rollback starts no job, and says so. What is left of that run is no problem.
+        let is_cancelled = |service: &Service| {
+            let mut faults = view.tasks_of_service(&service.id).map(|it| &it.status.fault);
+            service.kind == ServiceKind::OneShot
+                && faults.any(|it| matches!(it, Some(TaskFault::RunCancelled { .. })))
+        };
+        view.services().filter(|it| is_short(&view, it) && !is_cancelled(it)).find_map(|service| {
             let has_reason = |task: &Task| {
                 if task.wanted() {
                     let agent = self.agents.iter().find(|it| Some(it.node) == task.node);
