@@ -6,7 +6,7 @@ use swarm_planner::{Observations, problems};
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Service, ServiceKind, Task, TaskState};
+use swarm_types::{Reason, Service, ServiceKind, Task, TaskState};
 
 use super::{describe, image, replicas};
 use crate::{Fleet, end};
@@ -105,8 +105,13 @@ pub(super) fn is_short(view: &Snapshot, service: &Service) -> bool {
 
 /// Number of slots with a task that runs, or that has exited with 0 under a policy that accepts it.
 fn served_slots(view: &Snapshot, service: &Service) -> usize {
+    // One round can both complete a deployment and stop a task for a move or a drain that has waited for it.
+    let moves_just_now = |task: &Task| {
+        matches!(task.desired_reason, Some(Reason::VolumeOperation | Reason::NodeInvalid))
+            && task.desired_since == view.at()
+    };
     let tasks = view.tasks_of_service(&service.id).filter(|it| match it.status.state {
-        TaskState::Running => it.wanted() && !view.is_lost(it),
+        TaskState::Running => (it.wanted() || moves_just_now(it)) && !view.is_lost(it),
         TaskState::Complete => it.spec().restart.condition != RestartCondition::Any,
         _ => false,
     });
