@@ -15,6 +15,7 @@ use super::job_status::{self, Next, Run};
 use super::replicated::free_numbers;
 use super::serve::{Slots, serve};
 use super::stopping::{remove, stop};
+use crate::mounts::concurrency;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::slots::eligibility::Eligibility;
 use crate::slots::{Slot, nodes, restart, slots};
@@ -31,6 +32,10 @@ pub(super) fn replicated(
     let (stay, rest): (Vec<_>, Vec<_>) = slots.partition(|slot| is_tried(desired, slot));
     let mut rest: BTreeMap<u64, Slot<'_>> = rest.into_iter().map(|it| (it.number, it)).collect();
     let running = stay.iter().filter(|slot| runs(builder, desired, slot)).count();
+    // Admission has checked the writers of each spec only for its own number of tasks.
+    let previous = desired.service.rollback_target();
+    let of_run = previous.filter(|it| it.spec_version == desired.template.spec_version);
+    let at_once = of_run.and_then(|it| concurrency(&it.spec)).map_or(at_once, |it| it.min(at_once));
     let [at_once, total] = [at_once, total].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
     let left = total.saturating_sub(stay.len());
     let mut run = run(desired, &stay, running + left == 0);

@@ -60,7 +60,8 @@ pub(super) fn serve(
         reconcile_slot::reconcile(builder, desired, slot, occupants, turn);
     }
     break_deadlock(builder, desired, stay);
-    // While an update is paused or waits, new slots get the same spec as the existing ones.
+    // While an update is paused or waits, new slots get the same spec as the existing ones. If that would add
+    // a writer they get the current spec, and wait only for what the update waits for.
     let again =
         stay.iter().flat_map(|slot| slot.wanted()).find(|task| desired.keeps_spec(builder, task));
     let again = again

@@ -159,6 +159,22 @@ fn a_job_that_is_scaled_has_more_tasks_from_the_next_run_on() {
 }
 
 #[test]
+fn a_run_with_the_previous_spec_keeps_its_concurrency() {
+    let mode = |max_concurrent| ServiceMode::ReplicatedJob { max_concurrent, total_completions: 3 };
+    let (mut world, job) = nightly(mode(1), "skip");
+    world.pass(Duration::from_secs(24 * 3600));
+    world.run();
+
+    world.update(job, |spec| {
+        spec.mode = mode(3);
+        spec.task.resources.limits.pids = 100;
+    });
+    world.run();
+
+    assert_eq!(running(&world, job), 1);
+}
+
+#[test]
 fn the_end_of_a_schedule_starts_no_run() {
     for (mode, tasks) in [(ONCE, 1), (ServiceMode::GlobalJob, 3)] {
         for has_run in [false, true] {
