@@ -236,7 +236,9 @@ impl<'v> Instances<'v> {
         if clashes.is_empty() {
             return clashes;
         }
-        let old = before.view.service(&service.id).filter(|it| !is_finished(before.view, it));
+        let starts_again =
+            |old: &Service| old.spec != service.spec && is_finished(before.view, old);
+        let old = before.view.service(&service.id).filter(|it| !starts_again(it));
         let known = old.map(|it| before.clashes(it)).unwrap_or_default();
         clashes.retain(|clash| !known.iter().any(|it| clash.is_covered_by(it)));
         clashes

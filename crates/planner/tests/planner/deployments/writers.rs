@@ -85,6 +85,28 @@ fn server_that_has_given_up_still_counts_as_a_writer() {
 }
 
 #[test]
+fn exited_replicas_do_not_block_a_label_of_their_volume() {
+    let mut db = writer("db", "db:1", "pg");
+    db.spec.task.restart.condition = RestartCondition::None;
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([db]));
+    let id = rig.service("db").id;
+    rig.world.update(id, |it| it.mode = ServiceMode::Replicated { replicas: 2 });
+    rig.pass(10);
+    for task in rig.world.wanted(id) {
+        rig.world.report(task.id, TaskState::Failed);
+    }
+    rig.pass(10);
+    let view = rig.world.view();
+    let volume = view.volume_by_name("pg").unwrap();
+    let mut annotations = volume.annotations.clone();
+    annotations.labels.insert("team".to_owned(), "shop".to_owned());
+    let change = Change::SetVolumeLabels(volume.id, annotations);
+
+    assert_eq!(swarm_planner::check_volume_writers(&view, "pg", &change), Ok(()));
+}
+
+#[test]
 fn finished_writer_is_checked_when_it_runs_again() {
     let mut import = writer("import", "db:ends", "pg");
     import.spec.task.restart.condition = RestartCondition::None;
