@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use swarm_planner::{Observations, problems};
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
+use swarm_types::object::deployment::RolloutState;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Reason, Service, ServiceKind, Task, TaskState};
 
@@ -55,9 +56,13 @@ impl Fleet {
         let problems = problems(&view, &Observations { now, voters, ..Observations::default() });
         // A rollback starts no job, and says so. What is left of that run is no problem.
         let is_cancelled = |service: &Service| {
-            let mut faults = view.tasks_of_service(&service.id).map(|it| &it.status.fault);
+            let names = &service.spec.annotations;
+            let newest = view.deployments_of(names.stack()).last();
+            let status = newest.and_then(|it| it.service(&names.name)).map(|(_, it)| it.state);
+            let mut wanted = view.tasks_of_service(&service.id).filter(|it| it.wanted());
             service.kind == ServiceKind::OneShot
-                && faults.any(|it| matches!(it, Some(TaskFault::RunCancelled { .. })))
+                && status == Some(RolloutState::Cancelled)
+                && wanted.any(|it| matches!(it.status.fault, Some(TaskFault::RunCancelled { .. })))
         };
         view.services().filter(|it| is_short(&view, it) && !is_cancelled(it)).find_map(|service| {
             let has_reason = |task: &Task| {
@@ -105,15 +110,17 @@ pub(super) fn is_short(view: &Snapshot, service: &Service) -> bool {
 
 /// Number of slots with a task that runs, or that has exited with 0 under a policy that accepts it.
 fn served_slots(view: &Snapshot, service: &Service) -> usize {
-    // One round can both complete a deployment and stop a task for a move or a drain that has waited for it.
-    let moves_just_now = |task: &Task| {
-        matches!(task.desired_reason, Some(Reason::VolumeOperation | Reason::NodeInvalid))
-            && task.desired_since == view.at()
-    };
     let tasks = view.tasks_of_service(&service.id).filter(|it| match it.status.state {
-        TaskState::Running => (it.wanted() || moves_just_now(it)) && !view.is_lost(it),
+        TaskState::Running => is_wanted(view, it) && !view.is_lost(it),
         TaskState::Complete => it.spec().restart.condition != RestartCondition::Any,
         _ => false,
     });
     BTreeSet::from_iter(tasks.map(|it| it.slot)).len()
+}
+
+/// One round can both complete a deployment and stop a task for a move or a drain that has waited for it. That
+/// task counts for this instant.
+pub(super) fn is_wanted(view: &Snapshot, task: &Task) -> bool {
+    let moves = matches!(task.desired_reason, Some(Reason::VolumeOperation | Reason::NodeInvalid));
+    task.wanted() || moves && task.desired_since == view.at()
 }

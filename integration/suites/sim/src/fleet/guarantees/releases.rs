@@ -13,7 +13,7 @@ use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{ClusterTime, Deployment, Service, ServiceId, TaskState};
 
-use super::healing::is_short;
+use super::healing::{is_short, is_wanted};
 use super::{Command, Guarantees, Intent, describe, image, mounted, replicas};
 
 /// Number of crashes of an updated service that must fail a deployment.
@@ -192,7 +192,8 @@ impl Guarantees {
 
     fn check_tasks(&mut self, view: &Snapshot, service: &Service, requested: &Requested) {
         let tasks = view.tasks_of_service(&service.id).filter(|it| !view.is_lost(it));
-        let mut running = tasks.filter(|it| it.wanted() && it.status.state == TaskState::Running);
+        let mut running =
+            tasks.filter(|it| is_wanted(view, it) && it.status.state == TaskState::Running);
         if running.any(|it| Requested::of(view, it.spec(), requested.replicas) != *requested) {
             self.fail("success-with-other-tasks", &(requested, describe(view, service)));
         } else if is_short(view, service) {
