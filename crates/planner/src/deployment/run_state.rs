@@ -14,6 +14,8 @@ use swarm_types::{
 use super::deploy::is_revival;
 use super::jobs::no_migration_runs;
 use crate::removal;
+use crate::review::effect::Effect;
+use crate::review::writers::beside_repairs;
 use crate::stack::{newest, services_of};
 use crate::volumes::backup_hook;
 
@@ -34,7 +36,7 @@ pub enum RunStateError {
     /// The stack with this name has no service.
     #[error("nothing found in stack: {0}")]
     NotFound(String),
-    /// A migration, a restore or the removal of the stack must end first.
+    /// A migration, a restore, a one-off command or the removal of the stack must end first.
     #[error("{0}")]
     Busy(String),
 }
@@ -64,7 +66,7 @@ pub fn stop_stack(view: &Snapshot, stack: &str) -> Result<RunStatePlan, RunState
 ///
 /// # Errors
 ///
-/// The stack doesn't exist, or is being removed.
+/// The stack doesn't exist or is being removed, or `swarm run --like` runs one of its servers on the same data.
 pub fn start_stack(
     view: &Snapshot,
     stack: &str,
@@ -81,6 +83,14 @@ pub fn start_stack(
             plan.changes.push(Change::ReviseService(service.id, spec, RevisionKind::Revival));
         }
         plan.changes.push(Change::SetRunState(service.id, RunState::Starting));
+    }
+    let busy = |why| RunStateError::Busy(format!("stack {stack} was not started: {why}"));
+    let effect = Effect::of(view, &plan.changes).map_err(|it| busy(it.to_string()))?;
+    for writer in beside_repairs(&effect, &effect.after) {
+        if writer.is_same_program {
+            return Err(busy(writer.refusal()));
+        }
+        plan.warnings.push(writer.warning());
     }
     Ok(plan)
 }

@@ -47,13 +47,17 @@ impl<'v> Effect<'v> {
 
     /// Each service whose spec changes, with its old spec (`None` for a new service).
     pub(crate) fn services(&self) -> impl Iterator<Item = (Option<&ServiceSpec>, &Service)> {
+        let specs = self.touched_services().map(|(old, new)| (old.map(|it| &it.spec), new));
+        specs.filter(|(old, new)| *old != Some(&new.spec))
+    }
+
+    /// Each service that changes in any way, before and after.
+    pub(crate) fn touched_services(&self) -> impl Iterator<Item = (Option<&Service>, &Service)> {
         let mut seen = BTreeSet::new();
         let objects = self.events.iter().map(Event::object).filter(move |it| seen.insert(*it));
         objects.filter_map(|object| {
             let ObjectId::Service(id) = object else { return None };
-            let old = self.before.service(&id).map(|it| &it.spec);
-            let new = self.after.service(&id)?;
-            (old != Some(&new.spec)).then_some((old, &**new))
+            Some((self.before.service(&id).map(|it| &**it), &**self.after.service(&id)?))
         })
     }
 

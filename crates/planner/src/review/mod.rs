@@ -12,4 +12,4 @@ mod left_behind;
 pub(crate) mod rollback_rights;
 pub(crate) mod route_auth;
 pub(crate) mod scheduled_jobs;
-mod writers;
+pub(crate) mod writers;

@@ -20,7 +20,7 @@ use crate::volumes::writers::{
 };
 
 /// An undeclared writer that a request adds.
-pub(super) struct SecondWriter {
+pub(crate) struct SecondWriter {
     pub(super) service: String,
     data: Data,
     /// All writers, such as `service db and service pg`.
@@ -28,7 +28,7 @@ pub(super) struct SecondWriter {
     /// What to do.
     advice: String,
     /// The writer is probably the same program again.
-    pub(super) is_same_program: bool,
+    pub(crate) is_same_program: bool,
 }
 
 impl SecondWriter {
@@ -36,12 +36,12 @@ impl SecondWriter {
         format!("{} would have two writers: {}", self.data, self.writers)
     }
 
-    pub(super) fn refusal(&self) -> String {
+    pub(crate) fn refusal(&self) -> String {
         format!("{}; {}", self.fact(), self.advice)
     }
 
     /// The sentence for a request that is admitted.
-    pub(super) fn warning(&self) -> String {
+    pub(crate) fn warning(&self) -> String {
         format!("{}; {}", second_writer(&self.data, "gets", &self.writers), self.advice)
     }
 }
@@ -54,7 +54,11 @@ pub(super) fn added(
 ) -> Vec<SecondWriter> {
     let mut found = BTreeMap::new();
     let instances = second_instances(effect, after, volume_changes);
-    for writer in instances.into_iter().chain(other_services(effect, after)) {
+    let others = other_services(effect, after).into_iter().chain(beside_repairs(effect, after));
+    // Refusals come first.
+    let mut all = Vec::from_iter(instances.into_iter().chain(others));
+    all.sort_by_key(|it| !it.is_same_program);
+    for writer in all {
         found.entry(writer.data.clone()).or_insert(writer);
     }
     found.into_values().collect()
@@ -121,6 +125,44 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
             Data::Path(_) => index.among(of_stack.as_slice(), data),
         };
         found.extend(Case { effect, after, data, joined }.judge(writers));
+    }
+    found
+}
+
+/// Stopped or exited services that come back beside a job of `swarm run --like`. A job that began before
+/// the service's tasks had ended was admitted beside them.
+pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
+    let is_down = |view, it: &Service| it.is_stopped() || is_finished(view, it);
+    let mut index = WriterIndex::new(after);
+    let mut found = Vec::new();
+    for (old, new) in effect.touched_services() {
+        if !old.is_some_and(|it| is_down(effect.before, it))
+            || is_down(after, new)
+            || new.waits_for_schedule()
+        {
+            continue;
+        }
+        let is_repair = |job: &&Service| {
+            let mut tasks = after.tasks_of_service(&new.id);
+            is_one_off(job)
+                && !is_finished(after, job)
+                && tasks.all(|it| {
+                    it.status.state.is_terminal() && it.status.applied_at <= job.meta.created_at
+                })
+        };
+        let of_stack = after.services_in(new.spec.annotations.stack());
+        let mut candidates = Vec::from_iter(of_stack.filter(is_repair));
+        if candidates.is_empty() || is_one_off(new) {
+            continue;
+        }
+        candidates.push(new);
+        let joined = &BTreeSet::from([new.id]);
+        for data in written(after, new.id, &new.spec).keys() {
+            let writers = index.among(&candidates, data);
+            if writers.len() > 1 {
+                found.extend(Case { effect, after, data, joined }.judge(writers));
+            }
+        }
     }
     found
 }
@@ -194,8 +236,16 @@ impl Case<'_> {
         Some(format!("add --prune to remove {name} first, which is not in the files"))
     }
 
-    /// `swarm run --like` repeats the command of a service that has a task.
+    /// `swarm run --like` repeats the command of a service that has a task, or that comes back.
     fn same_command(&self, new: &Service, rivals: &[&Service]) -> Option<String> {
+        let old = self.effect.before.service(&new.id);
+        let is_server = |job: &Service| repeats(job, new) || old.is_some_and(|it| repeats(job, it));
+        if let Some(job) = rivals.iter().find(|it| is_server(it)) {
+            let name = &job.spec.annotations.name;
+            return Some(format!(
+                "{name} runs the same command, so first wait for its end or run `swarm service rm {name}`"
+            ));
+        }
         let has_task =
             |id| self.after.tasks_of_service(&id).any(|it| !it.status.state.is_terminal());
         let server = rivals.iter().find(|it| repeats(new, it) && has_task(it.id))?;

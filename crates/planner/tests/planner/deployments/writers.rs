@@ -1,5 +1,6 @@
 //! No request adds a writer to data, or takes a service away from it, in silence.
 
+use swarm_types::ServiceId;
 use swarm_types::problem::ProblemKind;
 use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
@@ -82,6 +83,80 @@ fn server_that_has_given_up_still_counts_as_a_writer() {
     assert_eq!(verdict(&rig.admit(Submission::CreateService(id, repair))), "silent");
     assert_eq!(verdict(&rig.plan(&stack([renamed]), DeployOptions::default())), "refused");
     assert_eq!(verdict(&rig.admit(Submission::CreateService(id, elsewhere))), "refused");
+}
+
+/// Starts the job of `swarm run --like db`, with these arguments in place of the server's.
+fn run_like_db(rig: &mut Rig, arguments: &[&str]) -> ServiceId {
+    let db = rig.service("db").spec.clone();
+    let mut job = ServiceSpec { mode: MIGRATION_MODES[1], update: None, rollback: None, ..db };
+    job.annotations.name = "s_db-run".to_owned();
+    container(&mut job).attached = true;
+    container(&mut job).args = arguments.iter().map(|&it| it.to_owned()).collect();
+    let id = rig.ids.draw();
+    let plan = rig.admit(Submission::CreateService(id, job)).expect("the job is admitted");
+    rig.propose(&plan);
+    id
+}
+
+#[test]
+fn server_that_comes_back_is_checked_against_the_repair_of_its_files() {
+    let mut db = writer("db", "db:1", "pg");
+    db.spec.task.restart.condition = RestartCondition::None;
+    let files = stack([db]);
+    let stop = |rig: &mut Rig| {
+        rig.world.change_all(swarm_planner::stop_stack(&rig.world.view(), "s").unwrap().changes);
+        rig.pass(10);
+    };
+    let crash = |rig: &mut Rig| {
+        let task = rig.world.wanted_in(rig.service("db").id, 1).id;
+        rig.world.report(task, TaskState::Failed);
+        rig.pass(10);
+    };
+    let up = |rig: &mut Rig| verdict(&rig.plan(&files, DeployOptions::default()));
+    let start = |rig: &Rig| match swarm_planner::start_stack(&rig.world.view(), "s", rig.world.now)
+    {
+        Ok(plan) if plan.warnings.is_empty() => "silent",
+        Ok(_) => "warned",
+        Err(_) => "refused",
+    };
+    for (arguments, expected) in [(&["repair"][..], "warned"), (&[], "refused")] {
+        for has_crashed in [false, true] {
+            let mut rig = Rig::new(1);
+            rig.deploy(&files);
+            let end: &dyn Fn(&mut Rig) = if has_crashed { &crash } else { &stop };
+            end(&mut rig);
+            let job = run_like_db(&mut rig, arguments);
+            rig.pass(10);
+
+            assert_eq!(up(&mut rig), expected, "{has_crashed}");
+            let newer = rig.plan(&stack([writer("db", "db:2", "pg")]), DeployOptions::default());
+            assert_eq!(verdict(&newer), expected, "{has_crashed}");
+            stop(&mut rig);
+            assert_eq!(start(&rig), expected, "{has_crashed}");
+
+            let task = rig.world.wanted(job).pop().unwrap().id;
+            rig.world.report(task, TaskState::Complete);
+            rig.pass(1);
+            assert_eq!([up(&mut rig), start(&rig)], ["silent"; 2], "{has_crashed}");
+        }
+    }
+}
+
+/// A warning would also prevent an automatic rollback.
+#[test]
+fn command_that_began_beside_the_server_is_no_repair() {
+    let mut db = writer("db", "db:1", "pg");
+    db.spec.task.restart.condition = RestartCondition::None;
+    let files = stack([db]);
+    let mut rig = Rig::new(1);
+    rig.deploy(&files);
+    run_like_db(&mut rig, &["shell"]);
+    rig.pass(10);
+    let task = rig.world.wanted_in(rig.service("db").id, 1).id;
+    rig.world.report(task, TaskState::Failed);
+    rig.pass(10);
+
+    assert_eq!(verdict(&rig.plan(&files, DeployOptions::default())), "silent");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use node_test::{Node, Ran, until};
+use node_test::{Node, Ran, Stream, until};
 use testbed::{Config, Layers};
 
 /// Holds a lock until 3 s after its stop signal, and records each start.
@@ -130,6 +130,34 @@ fn run_like_refuses_the_command_of_a_running_writer() {
     let _ =
         node.swarm(&["volume", "update", "--label-add", "swarm.volume.shared=true", "s_data"]).ok();
     let _ = run("s_db", &["-e", "T=0", "--entrypoint", "/bin/sh", "--", "-c", SERVER]).ok();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn stopped_server_does_not_start_beside_its_own_command() {
+    let node = node();
+    for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
+        let db = server("db", mount);
+        let up = format!("up -p {stack}");
+        let start = || node.swarm(&["stack", "start", stack]);
+        let _ = deploy(&node, &db, &up).ok();
+        let _ = node.swarm(&["stack", "stop", stack]).ok();
+        let _by_hand = Stream::start(node.command(&["run", "--like", &format!("{stack}_db")]));
+        until("the server runs by hand", || {
+            let tasks = node.swarm(&["stack", "ps", stack]).to_string();
+            if tasks.contains("Running") { Ok(()) } else { Err(tasks) }
+        });
+
+        let refused = start();
+        for ran in [&refused, &deploy(&node, &db, &up)] {
+            assert!(ran.refusal().contains("would have two writers"), "{ran}");
+        }
+        let _ = refused.follow("service rm", |words| node.swarm(words)).ok();
+        let _ = start().ok();
+
+        let log = node.inside(&format!("{stack}_db"), "cat /data/log");
+        assert_eq!(log.ok(), ["start"; 3].join("\n"), "{mount}");
+    }
 }
 
 #[test]
