@@ -16,20 +16,20 @@ pub(super) fn keeps_replicas(present: &Service, spec: &ServiceSpec) -> bool {
 }
 
 /// Whether `restart: true` restarts a service that would keep its tasks with `spec`. `replaced` has the names
-/// of the services that get new tasks. A sidecar follows its primaries anyway.
+/// of the services that get new tasks. A sidecar follows its primaries anyway, but possibly before another
+/// dependency is back.
 pub(super) fn restarts_with(
     view: &Snapshot,
     present: &Service,
     spec: &ServiceSpec,
     replaced: &BTreeSet<String>,
 ) -> bool {
-    let follows =
-        || chain(view, spec).iter().any(|it| replaced.contains(&it.spec.annotations.name));
-    spec.depends_on.iter().any(|it| it.restart && replaced.contains(&it.service))
+    let is_primary = |name| chain(view, spec).iter().any(|it| it.spec.annotations.name == name);
+    let restarted = spec.depends_on.iter().filter(|it| it.restart);
+    restarted.map(|it| it.service.as_str()).any(|it| replaced.contains(it) && !is_primary(it))
         && present.kind != ServiceKind::OneShot
         && !spec.mode.is_job()
         && present.runs_alike(&present.spec, spec)
-        && !follows()
 }
 
 /// Whether an old task has exited permanently while the update waited for a dependency, as when it lost its

@@ -400,6 +400,30 @@ fn restart_true_restarts_the_direct_dependents() {
 }
 
 #[test]
+fn restart_true_restarts_a_sidecar_that_followed_its_primary_too_early() {
+    let files = |tag: &str, needs: &str| {
+        let mut proxy = sidecar_of("web", after("proxy", "proxy:1", &[needs]));
+        proxy.spec.mode = ServiceMode::Replicated { replicas: 1 };
+        proxy.spec.depends_on[0].restart = true;
+        let api = after("api", &format!("api:{tag}"), &["web"]);
+        stack([single("web", &format!("web:{tag}")), api, proxy])
+    };
+    for (needs, last, starts) in [("api", "proxy:1", 2), ("web", "api:2", 1)] {
+        let mut rig = Rig::after_deploy(&files("1", needs));
+
+        assert_eq!(rig.deploy(&files("2", needs)), Completed, "{needs}");
+
+        assert_eq!(rig.started("proxy").len(), starts, "{needs}");
+        assert_eq!(rig.take_order().last().unwrap(), last, "{needs}");
+        let running = rig.running();
+        for tag in ["3-crash", "3-hostile"] {
+            assert_eq!(rig.deploy(&files(tag, needs)), RolledBack, "{needs} {tag}");
+            assert_eq!(rig.running(), running, "{needs} {tag}");
+        }
+    }
+}
+
+#[test]
 fn dependency_restarts_its_dependents_only_if_it_has_replicas() {
     let files = |image| {
         let mut db = service("db", image);
