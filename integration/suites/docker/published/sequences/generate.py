@@ -31,10 +31,16 @@ class Generator:
         self.users = {}
         # The row `waiting-replicas`: how many replicas of each service may be running.
         self.counts = {}
+        # The row `following-sidecar`: the services that no edit since the last `up` of all services can restart.
+        self.unchanged = set()
 
     def emit(self, verb, subject="", rest=""):
         self.steps.append(f"{verb} {subject} {rest}".strip())
         self.project.edit(verb, subject, rest)
+        if verb in ("set", "unset"):
+            self.unchanged.discard(subject.split(".")[0])
+        elif verb in ("write", "delete", "replace", "load", "push", "remove", "rename"):
+            self.unchanged = set()
         if verb in ("write", "delete"):
             self.edited.add(subject.split("/")[0])
         for name, service in self.services.items():
@@ -185,6 +191,7 @@ class Generator:
         name, _ = self.pick()
         is_partial = self.chance(0.35) and not self.must_prune and not self.shares_edited_files(name)
         self.limit_replicas()
+        self.limit_sidecars(options)
         self.emit("up", " ".join(options + [name] * is_partial))
         for it, service in self.services.items():
             if not is_partial or it == name or it not in self.counts:
@@ -194,12 +201,23 @@ class Generator:
         self.must_prune = False
         if not is_partial:
             self.edited = set()
+            self.unchanged = set(self.services)
 
     def limit_replicas(self):
         """Takes back the replicas that a release would add to a running service that may wait for another."""
         for name, service in self.services.items():
             if service.dependencies() and 0 < self.counts.get(name, 0) < (service.replicas() or 0):
                 self.emit("set", f"{name}.deploy.replicas", str(self.counts[name]))
+
+    def limit_sidecars(self, options):
+        """Takes back the other dependencies of a running sidecar whose primary the release may replace."""
+        for name, service in self.services.items():
+            if not (primary := service.primary()) or name not in self.counts:
+                continue
+            follows = any(it.get("restart") for it in self.services[primary].dependencies().values())
+            if follows or primary not in self.unchanged or {"--build", "--pull=always"} & set(options):
+                for other in sorted(service.dependencies().keys() - {primary}):
+                    self.emit("unset", f"{name}.depends_on.{other}")
 
     def shares_edited_files(self, name):
         chosen = self.project.with_dependencies([name])
