@@ -240,6 +240,7 @@ impl Dirty {
                 NO_SERVICE
             }
             Event::Created(Object::Service(service))
+            | Event::Removed(Object::Service(service))
             | Event::Updated { new: Object::Service(service), .. } => {
                 &service.spec.annotations.name
             }

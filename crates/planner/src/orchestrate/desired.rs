@@ -19,7 +19,7 @@ use crate::plan_builder::PlanBuilder;
 use crate::sidecars;
 use crate::slots::eligibility::{Eligibility, standing};
 use crate::slots::is_proven;
-use crate::volumes::handover::is_handed_over;
+use crate::volumes::handover::{is_handed_over, is_taken_over};
 use crate::volumes::images::refusal;
 
 /// A service with the desired state of its tasks.
@@ -147,12 +147,15 @@ impl<'a> DesiredService<'a> {
             })
         };
         let has_begun = task.status.state > TaskState::New;
+        // The successor waits for a paused update, unless it came first.
+        let has_lost_volume =
+            if self.state() == Some(UpdateState::Paused) { is_taken_over } else { is_handed_over };
         waits
             && has_begun
             && has_previous()
             && self.is_dirty(builder, task)
             && refusal(builder.view, self.service, task).is_none()
-            && (self.is_paused() || !is_handed_over(builder.view, self.service, task))
+            && !has_lost_volume(builder.view, self.service, task)
     }
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.

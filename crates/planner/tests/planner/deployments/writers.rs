@@ -1,9 +1,10 @@
 //! No request adds a writer to data, or takes a service away from it, in silence.
 
-use swarm_types::ServiceId;
 use swarm_types::problem::ProblemKind;
 use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
+use swarm_types::spec::service::FailureAction;
+use swarm_types::{Reason, ServiceId, TaskId};
 
 use super::*;
 
@@ -264,6 +265,92 @@ fn new_writer_waits_while_a_slow_update_keeps_the_former_one() {
         "{:#?}",
         rig.newest()
     );
+}
+
+/// Deploys the pairs of volumes of `app` and `db`, and then a release that gives `pg` to `app`. Its update of
+/// `db` doesn't get past the preparation. Without a volume, `app` doesn't exist.
+fn slow_handover(earlier: &[[&str; 2]]) -> Rig {
+    let mut rig = Rig::with_disk();
+    for [of_app, of_db] in earlier {
+        let mut db = writer("db", "db:1", of_db);
+        db.spec.task.restart.max_attempts = 3;
+        let mut files = stack([db, writer("app", "app:1", of_app)]);
+        files.services.truncate(if of_app.is_empty() { 1 } else { 2 });
+        assert_eq!(rig.deploy(&files), DeploymentState::Completed);
+    }
+    let handover = stack([writer("app", "app:2", "pg"), writer("db", "db:missing", "new")]);
+    let options =
+        DeployOptions { failure_action: FailureAction::Pause, ..DeployOptions::default() };
+    rig.submit(&handover, options);
+    rig.pass(10);
+    rig
+}
+
+impl Rig {
+    fn db_task(&self, image: &str) -> TaskId {
+        let mut tasks = self.world.wanted(self.service("db").id).into_iter();
+        tasks.find(|it| it.spec().container().is_some_and(|it| it.image == image)).expect(image).id
+    }
+
+    fn pause_db(&mut self) {
+        self.world.report(self.db_task("db:missing"), TaskState::Rejected);
+        self.pass(10);
+        assert!(self.service("db").is_paused());
+    }
+
+    fn restart_db(&mut self, image: &str) {
+        let task = self.db_task(image);
+        let reason = Reason::Restarted;
+        self.world.change(Change::SetDesired { task, desired: TaskState::Shutdown, reason });
+        self.pass(30);
+    }
+}
+
+#[test]
+fn paused_update_does_not_return_to_a_volume_that_its_successor_has_taken() {
+    for earlier in [&[["other", "pg"]][..], &[["pg", "other"], ["other", "pg"]]] {
+        let mut rig = slow_handover(earlier);
+        rig.world.report(rig.db_task("db:1"), TaskState::Failed);
+        rig.pass(10);
+        rig.pause_db();
+
+        rig.restart_db("db:missing");
+
+        assert_eq!(rig.running(), ["app:2"], "{earlier:?}");
+    }
+}
+
+#[test]
+fn paused_update_keeps_its_volume_through_the_end_of_a_task() {
+    let crash = |rig: &mut Rig| {
+        rig.world.report(rig.db_task("db:1"), TaskState::Failed);
+        rig.pass(30);
+    };
+    let restart = |rig: &mut Rig| rig.restart_db("db:1");
+    for (of_app, expected) in
+        [("", &["db:1"][..]), ("other", &["app:1", "db:1"]), ("pg", &["app:2", "db:1"])]
+    {
+        for end in [crash, restart] {
+            let mut rig = slow_handover(&[[of_app, "pg"]]);
+            rig.pause_db();
+
+            end(&mut rig);
+
+            assert_eq!(rig.running(), expected, "app wrote to {of_app}");
+        }
+    }
+}
+
+#[test]
+fn successor_starts_when_the_paused_writer_is_scaled_to_zero() {
+    let mut rig = slow_handover(&[["", "pg"]]);
+    rig.pause_db();
+
+    let plan = rig.plan_update("db", |it| it.mode = ServiceMode::Replicated { replicas: 0 });
+    rig.propose(&plan.unwrap());
+    rig.pass(30);
+
+    assert_eq!(rig.running(), ["app:2"]);
 }
 
 #[test]
