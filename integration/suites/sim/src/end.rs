@@ -101,8 +101,13 @@ pub(crate) fn waits_rightly(view: &Snapshot, task: &Task) -> bool {
 /// The task names a tie whose node cannot run it, or lacks the volume that the task names too.
 fn waits_for_folder(view: &Snapshot, task: &Task) -> bool {
     let reason = task.status.error();
-    let ties = view.folder_ties(task.template.service_annotations.stack());
-    let mut nodes = ties.iter().map(|tie| view.tied_node(tie));
+    let stack = task.template.service_annotations.stack();
+    // A service without replicas has no tie yet. It keeps the tasks that share its folder together.
+    let is_off = |it: &Service| it.spec.mode == ServiceMode::Replicated { replicas: 0 };
+    let own = task.service().filter(|_| view.folder_users(stack).any(is_off));
+    let siblings = own.iter().flat_map(|id| view.tasks_of_service(id)).filter(|it| it.may_run());
+    let untied = siblings.filter_map(|it| view.node(&it.node?)).map(|it| Some(&**it));
+    let mut nodes = view.folder_ties(stack).iter().map(|tie| view.tied_node(tie)).chain(untied);
     task.status.state == TaskState::Pending
         && reason.contains(" ties service ")
         && nodes.any(|node| {
