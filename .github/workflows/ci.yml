@@ -20,7 +20,7 @@ concurrency:
 
 env:
   # Warnings are errors, and each new Rust brings new warnings. This overrides rust-toolchain.toml. Raise it together with
-  # the tag of the image `rust`.
+  # the tag of the image `rust`, and `rust-version` in Cargo.toml.
   RUSTUP_TOOLCHAIN: 1.95.0
   # The checkout belongs to the runner's user, and the scripts run as root.
   GIT_CONFIG_COUNT: "1"

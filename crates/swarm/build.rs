@@ -1,4 +1,4 @@
-//! Sets `SWARM_VERSION` to the version and the commit, such as `1.0.0+4f1c9a02be`. Outside of a Git
+//! Sets `SWARM_VERSION` to the version and the commit, such as `0.9.0+4f1c9a02be`. Outside of a Git
 //! checkout it is only the version.
 //!
 //! No crate depends on this one, so a new commit rebuilds nothing else.

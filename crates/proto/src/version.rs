@@ -16,9 +16,9 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, Request};
 
 use crate::schema::Schema;
 
-/// Metadata of a request: the caller's level and release, as `2 1.0.0`.
+/// Metadata of a request: the caller's level and release, as `2 0.9.0`.
 pub const HEADER: &str = "swarm-version";
-/// The level of 1.0.0. A caller without [`HEADER`] may have been built for that release.
+/// The level of 0.9.0. A caller without [`HEADER`] may have been built for that release.
 const FIRST_RELEASED_LEVEL: u32 = 2;
 /// Longest release in a refusal.
 const MAX_RELEASE_CHARS: usize = 40;

@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use options::Cli;
 use output::Printer;
 
-/// Version and commit of this program, such as `1.0.0+4f1c9a02be`.
+/// Version and commit of this program, such as `0.9.0+4f1c9a02be`.
 const VERSION: &str = env!("SWARM_VERSION");
 
 fn main() -> ExitCode {

@@ -310,6 +310,14 @@ fn every_crate_inherits_the_lints() {
     }
 }
 
+#[test]
+fn minimum_rust_version_is_the_tested_one() {
+    let workflow = std::fs::read_to_string(root().join(".github/workflows/ci.yml")).unwrap();
+    let tested = format!("RUSTUP_TOOLCHAIN: {}.", env!("CARGO_PKG_RUST_VERSION"));
+
+    assert!(workflow.contains(&tested), "ci.yml and `rust-version` in Cargo.toml differ");
+}
+
 /// Looking for examples costs rustdoc seconds per crate, so libraries without any set
 /// `doctest = false`. An example that is added to one of them would silently not run.
 #[test]

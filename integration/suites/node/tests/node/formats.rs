@@ -1,6 +1,7 @@
 //! This version reads the files that each release has written: see `docs/reference/stability.md`.
 //!
 //! `integration/suites/formats/VERSION/files.tar.gz` has them. `scripts/formats --record` writes it.
+//! Before the first release, formats may still change, so the tests read files that this version writes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,14 +13,13 @@ use node_test::{Node, Ran, until};
 use prost::encoding::decode_key;
 use serde_json::{Map, Value, json};
 use swarm_crypto::backup::LockedBackup;
-use swarm_proto::{field, v1};
 use swarm_types::Sensitive;
 use testbed::Format;
 
 use crate::payloads::create;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../formats");
-const LEVELS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../proto/levels");
+const RECORDS: &str = include_str!("../../../../../proto/records.proto");
 
 const STACK: &str = "
 services:
@@ -85,31 +85,28 @@ fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
-/// The cases of `Record` that the level of the node's backup has, and that the backup lacks.
-fn missing_kinds(node: &Node) -> Vec<String> {
+/// The cases of `Record` that the node's backup lacks.
+fn missing_kinds(node: &Node) -> Vec<&'static str> {
     let passphrase = Sensitive::new(fs::read(node.dir().join("passphrase")).unwrap());
     let backup = LockedBackup::read(fs::File::open(node.dir().join("backup")).unwrap()).unwrap();
     let mut backup = backup.unlock(&passphrase).unwrap();
     let mut found = BTreeSet::new();
-    let mut header = None;
     while let Some(chunk) = backup.chunk().unwrap() {
         let mut rest = chunk.expose();
         while !rest.is_empty() {
             let length = prost::decode_length_delimiter(&mut rest).unwrap();
             let mut record = rest.split_off(..length).unwrap();
-            header = header.or(field::message::<v1::FirstRecord>(record, "record").unwrap().header);
             found.insert(decode_key(&mut record).unwrap().0.to_string());
         }
     }
-    let fields = fs::read_to_string(format!("{LEVELS}/{}.txt", header.unwrap().level)).unwrap();
-    let cases = fields.lines().find_map(|line| line.strip_prefix("Record ")).unwrap();
-    let cases = cases.split(' ').map(|case| case.split_once('=').unwrap());
-    cases.filter(|(number, _)| !found.contains(*number)).map(|(_, name)| name.to_owned()).collect()
+    let cases = RECORDS.split_once("oneof record {").unwrap().1.split_once('}').unwrap().0;
+    let cases = cases.lines().filter_map(|line| line.trim().strip_suffix(';')?.split_once(" = "));
+    cases.filter(|(_, number)| !found.contains(*number)).map(|(name, _)| name).collect()
 }
 
 /// Makes backups until one has each kind of record.
 fn back_up_all_kinds(node: &Node) {
-    until("the fixture has these kinds: create them in `record`", || {
+    until("the fixture has these kinds: create them in `write_files`", || {
         let _ = fs::remove_file(node.dir().join("backup"));
         let _ = swarm(node, "backup --key-file DIR/passphrase DIR/backup").ok();
         let missing = missing_kinds(node);
@@ -120,6 +117,10 @@ fn back_up_all_kinds(node: &Node) {
 #[test]
 #[ignore = "writes the fixture of a release: scripts/formats --record"]
 fn record() {
+    write_files(&Path::new(FIXTURES).join(env!("CARGO_PKG_VERSION")));
+}
+
+fn write_files(release: &Path) {
     let node = Node::ready();
     fs::write(node.dir().join("stack.yaml"), STACK).unwrap();
     fs::write(node.dir().join("passphrase"), "correct horse battery staple").unwrap();
@@ -162,14 +163,18 @@ fn record() {
     let facts = json!({ "time": UNIX_EPOCH.elapsed().unwrap().as_secs(), "answers": answers });
     fs::write(node.dir().join("facts.json"), facts.to_string()).unwrap();
     assert!(node.stop_daemon().success());
-    let archive = Path::new(FIXTURES).join(env!("CARGO_PKG_VERSION")).join("files.tar.gz");
+    let archive = release.join("files.tar.gz");
     tar(&node, "-czf", &archive, &["state", "home", "backup", "passphrase", "facts.json"]);
 }
 
-fn releases() -> Vec<PathBuf> {
+/// The folders of all releases. Without any, it writes this version's files into `scratch`.
+fn releases(scratch: &Path) -> Vec<PathBuf> {
     let folders = fs::read_dir(FIXTURES).unwrap().map(|it| it.unwrap().path());
     let releases: Vec<_> = folders.filter(|it| it.is_dir()).collect();
-    assert!(!releases.is_empty());
+    if releases.is_empty() {
+        write_files(scratch);
+        return vec![scratch.to_owned()];
+    }
     releases
 }
 
@@ -198,7 +203,8 @@ fn gives(node: &Node, answers: &Value) {
 #[test]
 #[ignore = "needs root"]
 fn state_folder_and_context_of_each_release_are_read() {
-    for release in releases() {
+    let scratch = tempfile::tempdir().unwrap();
+    for release in releases(scratch.path()) {
         let (node, answers) = node_with(&release, &["state", "home"]);
 
         until("a task has its secret, config and volume", || {
@@ -217,9 +223,9 @@ fn state_folder_and_context_of_each_release_are_read() {
 #[test]
 #[ignore = "needs root"]
 fn backup_of_each_release_is_restored() {
-    for release in releases() {
+    let scratch = tempfile::tempdir().unwrap();
+    for release in releases(scratch.path()) {
         let (node, answers) = node_with(&release, &["backup", "passphrase"]);
-        assert_eq!(missing_kinds(&node), [""; 0], "{}", release.display());
 
         let _ = swarm(&node, "restore --key-file DIR/passphrase DIR/backup").ok();
 

@@ -111,6 +111,8 @@ fn unsafe_versions_and_leases_are_refused() {
         ("a:leader", "a", "1.3.0", "node a has 1.1.0, which cannot work with 1.3.0"),
         ("a:leader", "a", "2.1.0", "cannot work with 2.1.0"),
         ("a:leader b:worker:down:v1.0.0", "a", "1.2.0", "node b has 1.0.0"),
+        ("a:leader:v0.9.0", "a", "0.10.0", ""),
+        ("a:leader:v0.9.0", "a", "0.11.0", "node a has 0.9.0, which cannot work with 0.11.0"),
         ("a:leader:v1.1.5", "a", "1.1.4", ""),
         ("a:leader b:follower:v1.2.0", "b", "1.1.0", ""),
         ("a:leader:v1.2.0 b:worker:v1.2.0", "b", "1.1.0", "cannot downgrade to 1.1.0"),
