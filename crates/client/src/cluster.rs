@@ -176,6 +176,20 @@ impl Client {
         })
     }
 
+    /// Tells the cluster that `key` is saved outside of it.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the cluster has another backup key by now.
+    pub fn confirm_backup_key(&self, key: &Sensitive) -> BoxFuture<'_, Result<(), ClientError>> {
+        let key = Some(key.into());
+        Box::pin(async move {
+            let request = v1::ConfirmBackupKeyRequest { request_id: request_id(), key };
+            call!(self.control().confirm_backup_key(request))?;
+            Ok(())
+        })
+    }
+
     /// Makes the cluster the owner of its backup repository. The former owner stops saving there.
     ///
     /// # Errors

@@ -188,6 +188,10 @@ pub(crate) fn restored_cluster(
     let mut fresh = Cluster { data_path_keys: Vec::new(), ..Cluster::clone(cluster) };
     // The original may still run, and still write to the backup repository.
     swarm_manager::disown_repository(&mut fresh);
+    if !settings.repository.is_empty() {
+        // The backup may be older than the key's export, but the user has just opened it with that key.
+        fresh.backup_key_needs_export = false;
+    }
     let mut changes = vec![Change::SetCluster(Box::new(fresh)), Change::CreateNode(Box::new(node))];
     // Jobs have probably run since the backup, and must not run twice.
     let scheduled = before.services().filter(|service| service.spec.is_scheduled());

@@ -201,6 +201,8 @@ kinds! {
     SkippedInDrill "skipped_in_drill" Service,
     /// A backup of the cluster has failed, is overdue or is paused.
     ClusterBackup "cluster_backup" Cluster,
+    /// The key of the cluster's backups exists only in the cluster.
+    BackupKey "backup_key" Cluster,
     /// The tasks that mount a volume cannot use it.
     VolumeUnavailable "volume_unavailable" Volume,
     /// A backup of a volume has failed or is overdue.

@@ -43,6 +43,7 @@ def set_up_backups(cluster):
     (cluster.folder / "backups").mkdir()
     cluster.swarm("secret", "create", "backup-env", "-", stdin=f"RESTIC_PASSWORD={secrets.token_hex()}\n")
     cluster.swarm("update", "--backup-repository", cluster.folder / "backups", "--backup-secret", "backup-env")
+    cluster.swarm("backup-key", "-")
 
 
 def remove_backup_schedules(cluster):

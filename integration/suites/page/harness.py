@@ -55,6 +55,7 @@ def repository():
     secret.write_text("RESTIC_PASSWORD=page\n")
     swarm("secret", "create", "backup", str(secret))
     swarm("update", "--backup-repository", str(folder), "--backup-secret", "backup")
+    swarm("backup-key", "-")
 
 
 def create_pending(name, replicas):

@@ -441,6 +441,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Control/RequestBackup", Admin),
     Call::new("Control/GetBackupKey", Admin),
     Call::new("Control/RotateBackupKey", Admin),
+    Call::new("Control/ConfirmBackupKey", Admin),
     Call::new("Control/TakeOverRepository", Admin),
     Call::new("Control/GetJoinToken", Admin)
         .audit(|_, bytes| of(bytes, |it: v1::GetJoinTokenRequest| audit::token(it.role))),

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use swarm_crypto::backup::generate_passphrase;
-use swarm_proto::v1;
+use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
 use swarm_types::fault::CopyFault;
@@ -62,13 +62,36 @@ impl Control {
         if !was_applied(&snapshot, request)? {
             let old = cluster(&snapshot)?;
             stored_key(old)?;
-            let backup_key = Some(generate_passphrase());
-            let next = Cluster { backup_key, ..old.clone() };
+            let mut next = old.clone();
+            generate_key(&mut next);
             let what = Expected::Decided(old.meta.decided_version);
             let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
             self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
         }
         response(&self.core.raft.snapshot())
+    }
+
+    /// Serving the key proves nothing: the response may get lost, or the client's disk may be full.
+    pub(super) async fn confirm_backup_key(
+        &self,
+        request: RequestId,
+        saved: Option<v1::Sensitive>,
+    ) -> Result<v1::ConfirmBackupKeyResponse, Status> {
+        let saved: Sensitive = field::part(saved, "key").map_err(invalid)?;
+        let snapshot = self.view(false).await?.snapshot;
+        let old = cluster(&snapshot)?;
+        if *stored_key(old)? != saved {
+            return Err(Status::failed_precondition(
+                "the backup key was replaced meanwhile: save the new one with `swarm backup-key`",
+            ));
+        }
+        if old.backup_key_needs_export {
+            let next = Cluster { backup_key_needs_export: false, ..old.clone() };
+            let what = Expected::Decided(old.meta.decided_version);
+            let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
+            self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
+        }
+        Ok(v1::ConfirmBackupKeyResponse {})
     }
 
     pub(super) async fn take_over(&self) -> Result<v1::TakeOverRepositoryResponse, Status> {
@@ -142,7 +165,9 @@ pub(super) async fn check_settings(
 /// Generates the key and the owner's id at the first setup. `next` has the new spec.
 pub(super) fn apply_settings(next: &mut Cluster, old: Option<&BackupConfig>) {
     if next.spec.backup.as_ref() != old {
-        next.backup_key.get_or_insert_with(generate_passphrase);
+        if next.backup_key.is_none() {
+            generate_key(next);
+        }
         next.repository.fault = None;
     }
     if next.spec.backup.as_ref().map(|it| &it.repository) != old.map(|it| &it.repository) {
@@ -151,6 +176,11 @@ pub(super) fn apply_settings(next: &mut Cluster, old: Option<&BackupConfig>) {
         }
         next.repository = RepositoryState::Unclaimed.into();
     }
+}
+
+fn generate_key(cluster: &mut Cluster) {
+    cluster.backup_key = Some(generate_passphrase());
+    cluster.backup_key_needs_export = true;
 }
 
 /// Refuses new content for the backup secret that does not open the repository.

@@ -368,6 +368,14 @@ impl v1::control_server::Control for Control {
         call.run(|id, _, _| retry(move || self.rotate_backup_key(id))).await
     }
 
+    async fn confirm_backup_key(
+        &self,
+        request: Request<v1::ConfirmBackupKeyRequest>,
+    ) -> Answer<v1::ConfirmBackupKeyResponse> {
+        let call = self.call(request, |it| unnamed(&it.request_id));
+        call.run(|id, _, it| retry(move || self.confirm_backup_key(id, it.key.clone()))).await
+    }
+
     async fn take_over_repository(
         &self,
         request: Request<v1::TakeOverRepositoryRequest>,

@@ -1,5 +1,6 @@
 use swarm_proto::{field, v1};
 mod admission;
+mod backup_key;
 mod outcome;
 
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};

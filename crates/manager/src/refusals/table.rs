@@ -92,6 +92,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "RequestBackup",
             "GetBackupKey",
             "RotateBackupKey",
+            "ConfirmBackupKey",
             "TakeOverRepository",
             "GetJoinToken",
             "RotateJoinToken",

@@ -23,7 +23,13 @@ const MAX_BACKUP_AGE: Duration = Duration::from_secs(25 * 3600);
 const ROOT_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
-    let all = [quorum_at_risk(observed), clock(observed), root(observed), backup(view, observed)];
+    let all = [
+        quorum_at_risk(observed),
+        clock(observed),
+        root(observed),
+        backup(view, observed),
+        backup_key(view),
+    ];
     all.into_iter().flatten().collect()
 }
 
@@ -85,6 +91,16 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
     let kind = ProblemKind::ClusterBackup;
     let faults = cluster_backup_faults(view, observed.now);
     of_faults(format!("cluster/{}", kind.as_str()), kind, "cluster", faults.iter().map(Fault::from))
+}
+
+fn backup_key(view: &Snapshot) -> Option<Problem> {
+    let cluster = view.cluster()?;
+    (cluster.spec.backup.is_some() && cluster.backup_key_needs_export).then(|| {
+        let text = "the backup key has not been exported, and a lost cluster cannot be restored \
+                    without it";
+        let advice = "run `swarm backup-key backup.key`, and keep that file outside the cluster";
+        of_cluster(ProblemKind::BackupKey, Severity::Warning, text, advice)
+    })
 }
 
 /// The failed, overdue and paused backups of the cluster. `now` is the cluster's time.

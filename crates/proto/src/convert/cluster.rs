@@ -98,6 +98,7 @@ mirror!(Cluster {
     backup_requests: same,
     unlock_key: need,
     backup_key: maybe,
+    backup_key_needs_export: same,
     repository_owner: same,
     repository: filled,
     removed_nodes: list,

@@ -27,8 +27,9 @@ words! {
         Drill, SkippedInDrill, DisruptionBudget, Memory, ExposedPort, OomKill, Recovering,
         ContainerCrashLoop, History,
         NoQuorum, QuorumAtRisk, NodeDown, ManagerUnreachable, Host, Disk, NodeCertificate, NotReady,
-        RootCertificate, Clock, ClusterBackup, VolumeUnavailable, Backup, Standby, Failover, NoBackup,
-        StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused, DeploymentFailed, JobFailed,
-        JobOverdue, Route, RouteFailing, Certificate, UnusedVolume, SecondWriter, NotSaved,
+        RootCertificate, Clock, ClusterBackup, BackupKey, VolumeUnavailable, Backup, Standby,
+        Failover, NoBackup, StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused,
+        DeploymentFailed, JobFailed, JobOverdue, Route, RouteFailing, Certificate, UnusedVolume,
+        SecondWriter, NotSaved,
     }
 }

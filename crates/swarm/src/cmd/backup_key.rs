@@ -1,6 +1,7 @@
 //! `swarm backup-key [--rotate] FILE|-`
 //!
 //! Writes the key that `swarm restore --backup-repository` needs. Only `-` prints it.
+//! `swarm doctor` warns until this command has confirmed the write.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -24,16 +25,13 @@ pub(crate) struct BackupKey {
 }
 
 pub(crate) async fn run(args: BackupKey, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let line = async || {
-        let key = if args.rotate {
-            client.rotate_backup_key().await?
-        } else {
-            client.backup_key().await?
-        };
-        anyhow::Ok(Sensitive::new([key.expose(), b"\n"].concat()))
+    let fetch = async || {
+        if args.rotate { client.rotate_backup_key().await } else { client.backup_key().await }
     };
     if args.file == Path::new(STREAM) {
-        return Ok(out.bytes(line().await?.expose())?);
+        let key = fetch().await?;
+        out.bytes(line(&key).expose())?;
+        return confirm(&key, client).await;
     }
     let name = args.file.display();
     ensure!(!args.file.exists(), "{name} exists already: remove it, or name another file");
@@ -41,8 +39,19 @@ pub(crate) async fn run(args: BackupKey, client: &Client, out: &mut Printer) -> 
     // Only its owner can read the file. It is created first, so that a bad path rotates no key.
     let file = NamedTempFile::with_prefix_in(".swarm-key-", folder.unwrap_or(Path::new(".")));
     let mut file = file.with_context(|| format!("create {name}"))?;
-    let written = file.write_all(line().await?.expose()).and_then(|()| file.as_file().sync_all());
+    let key = fetch().await?;
+    let written = file.write_all(line(&key).expose()).and_then(|()| file.as_file().sync_all());
     let written = written.and_then(|()| Ok(file.persist_noclobber(&args.file)?));
     written.with_context(|| format!("write {name}"))?;
+    confirm(&key, client).await?;
     Ok(out.line(format_args!("Wrote the backup key to {name}. Move it off the cluster's hosts."))?)
+}
+
+fn line(key: &Sensitive) -> Sensitive {
+    Sensitive::new([key.expose(), b"\n"].concat())
+}
+
+async fn confirm(key: &Sensitive, client: &Client) -> anyhow::Result<()> {
+    let confirmed = client.confirm_backup_key(key).await;
+    confirmed.context("the key was written, but the cluster has not recorded that")
 }

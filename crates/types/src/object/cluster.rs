@@ -62,6 +62,8 @@ pub struct Cluster {
     pub unlock_key: Sensitive,
     /// Key that seals the cluster's backups in the repository; `None` before the first setup.
     pub backup_key: Option<Sensitive>,
+    /// True from the creation of that key until a client confirms that it has saved a copy.
+    pub backup_key_needs_export: bool,
     /// The random id under which this cluster owns a backup repository; empty before the first setup.
     /// Each restore draws another one.
     pub repository_owner: String,

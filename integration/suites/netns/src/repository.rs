@@ -16,7 +16,7 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Creates the folder and the secret, and sets both in the cluster.
+    /// Creates the folder and the secret, sets both in the cluster, and exports the backup key.
     ///
     /// # Panics
     ///
@@ -32,6 +32,7 @@ impl Repository {
         let _ = cluster.swarm("m1", &["secret", "create", "backup", &secret]).ok();
         let update = ["update", "--backup-repository", &address, "--backup-secret", "backup"];
         let _ = cluster.swarm("m1", &update).ok();
+        let _ = cluster.swarm("m1", &["backup-key", "-"]).ok();
         Self { dir }
     }
 

@@ -151,6 +151,7 @@ impl Cluster {
             internal_root: None,
             acme_account: None,
             backup_key: None,
+            backup_key_needs_export: false,
             repository_owner: String::new(),
             repository: Default::default(),
             removed_nodes: Vec::new(),

@@ -62,6 +62,7 @@ pub fn cluster(id: ClusterId) -> Cluster {
         internal_root: None,
         acme_account: None,
         backup_key: None,
+        backup_key_needs_export: false,
         repository_owner: String::new(),
         repository: Default::default(),
         removed_nodes: Vec::new(),

@@ -45,7 +45,7 @@ fields! {
         internal_root, acme_account, is_drill, former_unmanaged_volumes, restored, backup_requests,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, repository_owner, repository,
-        removed_nodes
+        backup_key_needs_export, removed_nodes
     }
     Alert { id, name, kind, faults_only, url, delivery, sent }
     Delivery { since, error }

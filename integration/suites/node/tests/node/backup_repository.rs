@@ -25,6 +25,10 @@ fn wait_for_backup(node: &Node) {
     });
 }
 
+fn warns_about_key(node: &Node) -> bool {
+    run(node, "doctor").stdout.contains("swarm backup-key backup.key")
+}
+
 fn refuses_bad_settings(node: &Node, repository: &str) {
     let before = run(node, "history").stdout.lines().count();
     for (line, reason) in [
@@ -63,7 +67,10 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
     let set_up =
         run(&node, &format!("update --backup-repository {repository} --backup-secret env"));
     assert!(set_up.ok().contains("Saved the cluster as snapshot"), "{set_up}");
+    assert!(run(&node, &format!("backup-key {moved}/key")).refusal().contains("create"));
+    assert!(warns_about_key(&node));
     let _ = run(&node, &format!("backup-key {key}")).ok();
+    assert!(!warns_about_key(&node));
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     let root = std::thread::scope(|scope| {
         let root = node.swarm(&["ca", "--rotate", "--quiet"]).ok().to_owned();
@@ -140,4 +147,33 @@ fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
         let _ = run(&node, advice).ok();
     }
     let _ = run(&node, "volume backup pg").ok();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restore_ends_the_key_warning_only_if_it_needed_the_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let [repository, env, key, file] = ["repository", "env", "key", "file"]
+        .map(|name| dir.path().join(name).to_str().unwrap().to_owned());
+    fs::create_dir(&repository).unwrap();
+    fs::write(&env, ENV).unwrap();
+    let node = Node::ready();
+    create(&node, &["secret", "create", "env", "-"], ENV);
+    // Both backups are older than the export.
+    let _ =
+        run(&node, &format!("update --backup-repository {repository} --backup-secret env")).ok();
+    let _ = run(&node, &format!("backup --key-file {env} {file}")).ok();
+    fs::write(&key, run(&node, "backup-key -").ok()).unwrap();
+    assert!(!warns_about_key(&node));
+    drop(node);
+
+    let from_repository =
+        format!("--backup-repository {repository} --env-file {env} --key-file {key}");
+    for (source, warns) in [(from_repository, false), (format!("--key-file {env} {file}"), true)] {
+        let node = Node::start();
+
+        let _ = run(&node, &format!("restore {source}")).ok();
+
+        assert_eq!(warns_about_key(&node), warns, "{source}");
+    }
 }
