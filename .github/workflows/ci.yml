@@ -143,7 +143,7 @@ jobs:
       - *checkout
       - *download
       - run: |
-          (umask 077 && echo "${KEY:?add the secret RELEASE_SIGNING_KEY; see CONTRIBUTING.md}" >"$RUNNER_TEMP/key")
+          (umask 077 && echo "${KEY:?add the secret RELEASE_SIGNING_KEY; see docs/releasing.md}" >"$RUNNER_TEMP/key")
           scripts/sign "$RUNNER_TEMP/key"
         env:
           KEY: ${{ secrets.RELEASE_SIGNING_KEY }}
