@@ -1,4 +1,6 @@
-"""Runs the commands of docs/tutorial.md, and compares their output with the page. With --write, records it there.
+"""usage: page.py PAGE [--write]
+
+Runs the commands of a page such as docs/tutorial.md, and compares their output with it. With --write, records it there.
 
 A block `console` has commands, as `$ COMMAND`, each followed by its output. `...` stands for omitted lines.
 A comment in the line above a block has settings for its commands, separated by semicolons:
@@ -6,9 +8,8 @@ A comment in the line above a block has settings for its commands, separated by 
   <!-- test: exit 1 -->           the expected exit code
   <!-- test: show REGEX -->       record only the lines that match; the others depend on timing, or are too many
   <!-- test: until REGEX -->      the commands only read, so repeat each until its output matches, with any exit code
-  <!-- test: before COMMAND -->   what the reader does by hand, or only the test needs; see the functions in `test`
-
-README's compose file must be that of the example, and its blocks `console` must be excerpts of the tutorial.
+  <!-- test: before COMMAND -->   what the reader does by hand, or only the test needs; see the functions of the page's suite
+  <!-- test: from PAGE -->        the block is an excerpt of that page, whose test runs it
 """
 
 import os
@@ -21,7 +22,7 @@ from itertools import groupby
 
 from scriptkit import ROOT, require, wait_for
 
-TUTORIAL = ROOT / "docs/tutorial.md"
+EXAMPLE = "docs/examples/notes/compose.yaml"
 BLOCK = re.compile(r"^(?:<!-- test: ([^\n]*) -->\n)?```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n", re.MULTILINE)
 OMITTED = "..."
@@ -61,7 +62,7 @@ class Shell:
             text = wait_for(f"`{until}`", lambda: self.run(command)[1], matches, seconds=COMMAND_TIMEOUT, pause=1)
         else:
             code, text = self.run(command)
-            require(code == exit_code, f"docs/tutorial.md: exit code {code}, expected {exit_code}:\n{text}")
+            require(code == exit_code, f"exit code {code}, expected {exit_code}:\n{text}")
         print(f"{text}[{time.monotonic() - started:.0f} s]", flush=True)
         return [line.rstrip() for line in text.splitlines()]
 
@@ -90,11 +91,21 @@ def shortened(lines, pattern):
     return [line for line, _ in groupby(line if re.search(pattern, line) else OMITTED for line in dict.fromkeys(lines))]
 
 
+def check_excerpt(block, source):
+    tested = [step for other in BLOCK.finditer((ROOT / source).read_text()) for step in steps(other[2])]
+    for command, shown in steps(block):
+        if not any(command == other and not missing(shown, output) for other, output in tested):
+            yield f"{source} does not have `{command}` with this output"
+
+
 def run_block(block, shell, write, errors):
     """Returns the block with the output of this run."""
     settings = dict(setting.strip().partition(" ")[::2] for setting in (block[1] or "").split(";"))
-    if settings.keys() - {"", "exit", "show", "until", "before"}:
-        sys.exit(f"docs/tutorial.md: unknown setting: {block[1]}")
+    if settings.keys() - {"", "exit", "show", "until", "before", "from"}:
+        sys.exit(f"unknown setting: {block[1]}")
+    if "from" in settings:
+        errors += check_excerpt(block[2], settings["from"])
+        return block[0]
     if "before" in settings:
         shell.output(settings["before"])
     recorded = []
@@ -102,34 +113,35 @@ def run_block(block, shell, write, errors):
         printed = shell.output(command, int(settings.get("exit", 0)), settings.get("until", ""))
         recorded += [f"$ {command}", *shortened(printed, settings.get("show", ""))]
         if not write:
-            errors += [f"docs/tutorial.md: `{command}` did not print: {line}" for line in missing(shown, printed)]
+            errors += [f"`{command}` did not print: {line}" for line in missing(shown, printed)]
             if "show" not in settings:
-                errors += [f"docs/tutorial.md: `{command}` also printed: {line}" for line in missing(printed, shown)]
+                errors += [f"`{command}` also printed: {line}" for line in missing(printed, shown)]
     return block.string[block.start():block.start(2)] + "\n".join([*recorded, "```"])
 
 
-def check_copies(tutorial):
-    readme = (ROOT / "README.md").read_text()
-    _comment, _, compose = (ROOT / "docs/examples/notes/compose.yaml").read_text().partition("\n\n")
-    for name, page in (("README.md", readme), ("docs/tutorial.md", tutorial)):
-        if f"```yaml\n{compose}```" not in page:
-            yield f"{name}: the compose file differs from docs/examples/notes/compose.yaml"
-        if not BLOCK.search(page):
-            yield f"{name}: no commands found"
-    tested = [step for block in BLOCK.finditer(tutorial) for step in steps(block[2])]
-    for block in BLOCK.finditer(readme):
-        for command, shown in steps(block[2]):
-            if not any(command == other and not missing(shown, output) for other, output in tested):
-                yield f"README.md: the tutorial does not have `{command}` with this output"
+def check_compose_files(text):
+    """A block `yaml` is the example's compose file, with or without the labels of its volume."""
+    _comment, _, whole = (ROOT / EXAMPLE).read_text().partition("\n\n")
+    short = re.sub(r"^    labels:\n(      .*\n)+", "", whole, flags=re.MULTILINE)
+    for shown in re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
+        if shown not in (whole, short):
+            yield f"the compose file differs from {EXAMPLE}"
 
 
 def main():
-    write, shell, errors = "--write" in sys.argv, Shell(), []
-    recorded = BLOCK.sub(lambda block: run_block(block, shell, write, errors), TUTORIAL.read_text())
+    if len(sys.argv) < 2 or sys.argv[2:] not in ([], ["--write"]):
+        sys.exit(__doc__)
+    name = sys.argv[1]
+    write = "--write" in sys.argv
+    text = (ROOT / name).read_text()
+    shell = Shell()
+    errors = list(check_compose_files(text))
+    recorded, blocks = BLOCK.subn(lambda block: run_block(block, shell, write, errors), text)
+    if not blocks:
+        errors.append("no commands found")
     if write:
-        TUTORIAL.write_text(recorded)
-    errors += check_copies(TUTORIAL.read_text())
-    sys.exit("\n".join(errors) or None)
+        (ROOT / name).write_text(recorded)
+    sys.exit("\n".join(f"{name}: {error}" for error in errors) or None)
 
 
 if __name__ == "__main__":
