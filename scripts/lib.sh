@@ -271,3 +271,7 @@ need_mutants() {
 # dependencies have other features, and are compiled again.
 # shellcheck disable=SC2120 # the argument is optional
 build_programs() { cargo build --quiet --workspace --lib --bins --examples "$@"; }
+
+# build_swarm: the quickest build of the programs. With one small test, dependencies get the features that all tests use,
+# so `scripts/test` reuses them.
+build_swarm() { cargo build --quiet --workspace --bin swarm --bin swarm-log-writer --bin mkimage --test layout; }

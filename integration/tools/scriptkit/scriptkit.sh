@@ -151,6 +151,15 @@ hub() {
     fi
 }
 
+# nginx_stand_in NAME ARCHIVE: a small image for pages that run nginx. BusyBox serves the same folder on the same port.
+# Needs the package busybox-static.
+nginx_stand_in() {
+    local www=/usr/share/nginx/html
+    "${SWARM_VM_BUILT:-$TARGET/debug}/mkimage" --name "$1" --out "$2" --label "name=$1" --file /bin/busybox:/bin/busybox \
+        --file "$ROOT/docs/examples/shop/page-1.html:$www/index.html" \
+        --cmd /bin/busybox --cmd sh --cmd -c --cmd "trap exit TERM; httpd -f -h $www & wait"
+}
+
 # Rust tests
 
 # run_rust_test TARGET NAME: runs one test that needs the script's preparations. Fails if there is no such test.
