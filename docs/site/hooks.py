@@ -1,9 +1,12 @@
 """Hooks of MkDocs: https://www.mkdocs.org/dev-guide/plugins/#events"""
 
+import os
 import re
 from pathlib import Path
 
 LINK = re.compile(r"\[([^]]+)\]\(([^):#]+\.md)\)")
+ANY_LINK = re.compile(r"\[([^]]+)\]\(([^):#]+)\)")
+REPOSITORY = Path(__file__).resolve().parents[2]
 TITLE = re.compile(r"^# (.*)", re.MULTILINE)
 
 
@@ -31,6 +34,18 @@ def on_config(config):
             group = []
             section.append({table[1].capitalize(): group})
         group.extend(entry(root, title, root / "docs" / path) for title, path in LINK.findall(line))
+
+
+def on_page_markdown(markdown, page, config, files):
+    """The site has no source code. A link to it leads to the repository, or becomes text if that has no address."""
+
+    def rewrite(link):
+        path = os.path.normpath(Path(page.file.src_uri).parent / link[2])
+        if files.get_file_from_path(path) or path.endswith(".md") or not (REPOSITORY / path).exists():
+            return link[0]
+        return f"[{link[1]}]({config.repo_url}/tree/HEAD/{path})" if config.repo_url else link[1]
+
+    return ANY_LINK.sub(rewrite, markdown)
 
 
 def on_page_content(html, **_):

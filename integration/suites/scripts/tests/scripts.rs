@@ -108,6 +108,12 @@ fn published_sequence() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn readme() {
+    exec("integration/suites/readme/test", &[]);
+}
+
+#[test]
 #[ignore = "needs root and Traefik"]
 fn tutorial() {
     exec("integration/suites/tutorial/test", &[]);
@@ -176,6 +182,18 @@ mod alone {
     #[ignore = "needs root"]
     fn published_sequences() {
         exec("integration/suites/docker/published/run", &["--sequences"]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn quickstart() {
+        exec("integration/vm/test", &["--containers", "quickstart"]);
+    }
+
+    #[test]
+    #[ignore = "needs root and Traefik"]
+    fn recording() {
+        exec("integration/suites/tutorial/test", &["--record", "/dev/null"]);
     }
 
     #[test]
