@@ -5,9 +5,11 @@
 //! the store may grow. After that, the owner of the store refuses changes that only add something,
 //! and changes that remove something use the reserve.
 //!
-//! When sled opens a tree it also writes a new file beside `db`. The file `spare` shrinks first, to make room
-//! for the new file. It also replaces the reserve when sled truncates `db`, which frees all blocks beyond the
-//! new end: containers may take them at once.
+//! When sled truncates `db`, the kernel frees all blocks beyond the new end. The reserve takes back
+//! as many as are still free. If containers were faster, the file `spare` replaces half of it.
+//!
+//! When sled opens a tree it also writes a new file beside `db`. `spare` shrinks first, to make room
+//! for that file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,13 +21,13 @@ use rustix::io::Errno;
 
 use crate::Space;
 
-/// Bytes of the spare file for starts. A quarter of the reserve is added.
+/// Bytes of the spare file for starts. Half of the reserve is added: a store stops writing at a quarter.
 const SPARE: u64 = 8 << 20;
 /// Bytes that the spare file releases for one start. Containers may take them before sled does, so there is
 /// enough for several starts.
 const START: u64 = 2 << 20;
-/// If fewer bytes than this are allocated beyond the end of `db`, sled has truncated the file.
-const CUT: u64 = 64 << 10;
+/// Bytes of one call in [`allocate_in_steps`].
+const STEP: u64 = 1 << 20;
 
 /// Room for a store on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -82,18 +84,18 @@ impl StoreReserve {
         let options = options.write(true).create(true).truncate(false).mode(0o600);
         if let Ok(spare) = options.open(self.folder.join("spare")) {
             // Ignore errors: the spare file matters only on a full disk.
-            let _ = fallocate(&spare, FallocateFlags::empty(), 0, SPARE + self.bytes / 4);
+            let _ = fallocate(&spare, FallocateFlags::empty(), 0, SPARE + self.bytes / 2);
         }
     }
 
-    /// Gives the store a quarter of its reserve from the spare file. The store's file ends at `end`.
+    /// Gives the store half of its reserve from the spare file. The store's file ends at `end`.
     fn use_spare(&self, end: u64) {
         let spare = OpenOptions::new().write(true).open(self.folder.join("spare"));
         let Ok(spare) = spare else { return };
         let given = spare.metadata().map_or(0, |spare| spare.len()).saturating_sub(SPARE);
         if given > 0 && spare.set_len(SPARE).is_ok() {
             // Another program may have been quicker: then the store waits for room.
-            let _ = fallocate(&self.data, FallocateFlags::KEEP_SIZE, end, given);
+            let _ = allocate_in_steps(&self.data, end + self.bytes);
         }
     }
 
@@ -119,7 +121,11 @@ impl StoreReserve {
                 FreeSpace::Enough
             }
             Err(Errno::NOSPC | Errno::DQUOT) => {
-                if self.held().is_some_and(|held| held < CUT) {
+                // Not sooner, because the next snapshot needs free blocks too.
+                if self.held().is_some_and(|held| held < self.bytes / 2) {
+                    let _ = allocate_in_steps(&self.data, end + self.bytes);
+                }
+                if self.held().is_some_and(|held| held < self.bytes / 16) {
                     self.use_spare(end);
                 }
                 let held = self.held().unwrap_or(0);
@@ -150,8 +156,23 @@ impl StoreReserve {
     }
 }
 
+impl Drop for StoreReserve {
+    /// sled may have truncated its file since the last check, and the next start needs the reserve.
+    fn drop(&mut self) {
+        let _ = self.refill(u64::MAX);
+    }
+}
+
+/// Allocates the first `bytes` of a file, or as many as fit. A single call would get nothing from a
+/// file system such as tmpfs, unless all of them fit.
+fn allocate_in_steps(file: &File, bytes: u64) -> Result<(), Errno> {
+    (0..bytes.div_ceil(STEP)).map(|step| step * STEP).try_for_each(|offset| {
+        fallocate(file, FallocateFlags::KEEP_SIZE, offset, STEP.min(bytes - offset))
+    })
+}
+
 /// Allocates the first `bytes` of a file, which is made if there is none and keeps its length. False
-/// when the disk has no room for them.
+/// when the disk has no room for all of them: the file then has those that fit.
 ///
 /// # Errors
 ///
@@ -159,7 +180,7 @@ impl StoreReserve {
 pub fn allocate(path: &Path, bytes: u64) -> io::Result<bool> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes) {
+    match allocate_in_steps(&file, bytes) {
         Ok(()) => Ok(true),
         Err(Errno::NOSPC | Errno::DQUOT) => Ok(false),
         // This file system cannot preallocate blocks, so only its free space counts.
@@ -197,8 +218,15 @@ mod tests {
 
         /// As a container does.
         fn fill(&self) {
-            let mut file = File::create(self.path().join("foreign")).unwrap();
+            let foreign = self.path().join("foreign");
+            let mut file = File::options().append(true).create(true).open(foreign).unwrap();
             while file.write_all(&[1; 4096]).is_ok() {}
+        }
+
+        /// As sled does when the last segment of its file is empty.
+        fn truncate(&self) {
+            let data = OpenOptions::new().write(true).open(self.path().join("db")).unwrap();
+            data.set_len(1 << 19).unwrap();
         }
 
         fn append(&self, bytes: usize) -> io::Result<()> {
@@ -240,14 +268,14 @@ mod tests {
         let disk = SmallDisk::new();
         let reserve = StoreReserve::open(disk.path(), 8 << 20).unwrap();
         let cut = || {
-            let data = OpenOptions::new().write(true).open(disk.path().join("db")).unwrap();
-            data.set_len(1 << 19).unwrap();
+            disk.truncate();
             disk.fill();
         };
 
         cut();
         assert_eq!(reserve.fill(u64::MAX), FreeSpace::Short);
         disk.append(MIB).unwrap();
+        assert_eq!(reserve.fill(u64::MAX), FreeSpace::Short, "after its first write");
 
         // The rest of the spare file is for the next start.
         cut();
@@ -256,6 +284,36 @@ mod tests {
         assert_eq!(reserve.fill(u64::MAX), FreeSpace::Enough);
         cut();
         assert_eq!(reserve.fill(u64::MAX), FreeSpace::Short);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn reserve_takes_back_the_blocks_that_a_truncation_frees() {
+        let disk = SmallDisk::new();
+        let reserve = StoreReserve::open(disk.path(), 8 << 20).unwrap();
+        disk.fill();
+        // The file keeps 3 MiB of its reserve, so a whole one does not fit again.
+        disk.append(4 * MIB).unwrap();
+
+        for truncation in 0..3 {
+            reserve.data.set_len(4 << 20).unwrap();
+            assert_eq!(reserve.fill(u64::MAX), FreeSpace::Short, "truncation {truncation}");
+            disk.append(MIB).unwrap();
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn reserve_survives_a_truncation_just_before_a_stop() {
+        let disk = SmallDisk::new();
+
+        for start in 0..3 {
+            let reserve = StoreReserve::open(disk.path(), 8 << 20).unwrap();
+            assert!(reserve.fill(u64::MAX) > FreeSpace::None, "start {start}");
+            disk.truncate();
+            drop(reserve);
+            disk.fill();
+        }
     }
 
     #[test]

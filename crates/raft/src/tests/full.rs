@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -148,6 +149,9 @@ async fn a_store_runs_and_starts_on_a_full_disk() {
     let disk = SmallDisk::new("128m");
     let raft = found(options(disk.0.path())).await;
     put(&raft, "kept", b"1").await;
+    let next_snapshot = || disk.0.path().join("raft/next-snapshot").metadata();
+    let has_room = || next_snapshot().is_ok_and(|it| it.blocks() * 512 >= 4 << 20);
+    eventually("the file of the first snapshot is allocated", has_room).await;
 
     disk.fill();
     until(raft.free_space(), |free_space| *free_space == FreeSpace::Short).await;
@@ -157,7 +161,10 @@ async fn a_store_runs_and_starts_on_a_full_disk() {
             let done = raft.propose(Lane::Status, group.clone(), soon()).await;
             done.inspect_err(|why| assert!(matches!(why, ProposeError::DiskFull { .. }), "{why}"))
         };
-        testkit::Wait::DEFAULT.every(Duration::from_millis(100)).retry("free space", propose).await;
+        testkit::Wait::DEFAULT
+            .every(Duration::from_millis(100))
+            .retry("a report fits", propose)
+            .await;
     };
     for number in 0..60 {
         let name = format!("report-{number}");
