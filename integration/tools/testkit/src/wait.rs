@@ -2,7 +2,9 @@
 
 use std::fmt::Debug;
 use std::future::ready;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The result of one poll: `true`, `Some` and `Ok` end the wait.
 pub trait Observation {
@@ -53,7 +55,8 @@ pub async fn eventually<O: Observation>(what: &str, look: impl FnMut() -> O) -> 
     Wait::DEFAULT.eventually(what, look).await
 }
 
-/// How long and how often to poll. The deadline is in real time, and is checked between two polls.
+/// How long and how often to poll. The deadline is checked between two polls. It is on tokio's clock
+/// for an asynchronous wait, and in real time for a blocking one.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     timeout: Duration,
@@ -112,11 +115,11 @@ impl Wait {
     ///
     /// The last error of `look`, after the deadline.
     pub fn poll<T, E>(self, mut look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-        let start = Instant::now();
+        let start = std::time::Instant::now();
         loop {
             match look() {
                 Ok(found) => return Ok(found),
-                Err(seen) => std::thread::sleep(self.pause(start).ok_or(seen)?),
+                Err(seen) => std::thread::sleep(self.pause(start.elapsed()).ok_or(seen)?),
             }
         }
     }
@@ -140,15 +143,14 @@ impl Wait {
         loop {
             let pause = match call().await.found() {
                 Ok(found) => return found,
-                Err(seen) => self.pause(start).ok_or_else(|| self.timed_out(what, &seen)),
+                Err(seen) => self.pause(start.elapsed()).ok_or_else(|| self.timed_out(what, &seen)),
             };
             tokio::time::sleep(pause.unwrap_or_else(|why| panic!("{why}"))).await;
         }
     }
 
     /// `None` after the deadline.
-    fn pause(self, start: Instant) -> Option<Duration> {
-        let elapsed = start.elapsed();
+    fn pause(self, elapsed: Duration) -> Option<Duration> {
         (elapsed <= self.timeout).then(|| (elapsed / 16).clamp(self.min_pause, self.max_pause))
     }
 
