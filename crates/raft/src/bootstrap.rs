@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::rt::WatchReceiver as _;
 use swarm_crypto::seal::Sealer;
@@ -21,6 +21,7 @@ use crate::log::{self, Log, StoreOptions};
 use crate::options::Options;
 use crate::proposals::queue::Lane;
 use crate::raft::Raft;
+use crate::time;
 use crate::types::{Member, MemberId, MetricsReceiver};
 
 /// Maximum time to make a new cluster.
@@ -148,7 +149,7 @@ impl Raft {
             leads = leads => drop(leads.map_err(|_| self.0.fault.stopped())?),
             reason = self.0.fault.raised() => return Err(reason.into()),
         }
-        match self.propose(Lane::Control, first, Instant::now() + BOOTSTRAP_TIMEOUT).await {
+        match self.propose(Lane::Control, first, time::now() + BOOTSTRAP_TIMEOUT).await {
             Ok(_) => {
                 self.0.log.complete().await?;
                 self.completion().store(true, Ordering::Relaxed);

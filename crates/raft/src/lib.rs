@@ -87,6 +87,7 @@ mod start;
 mod state_machine;
 #[cfg(test)]
 mod tests;
+mod time;
 mod types;
 
 pub use error::{MembershipError, OpenError, ProposeError, ReadError, StopReason};

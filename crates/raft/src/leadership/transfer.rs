@@ -19,6 +19,7 @@ use crate::error::MembershipError;
 use crate::membership::{Change, PROBE_TIMEOUT, RETRY_AFTER, log_length, matched};
 use crate::raft::{Inner, Raft};
 use crate::rpc::{Request, Response};
+use crate::time;
 use crate::types::MemberId;
 
 /// Maximum duration of a transfer, in leases: one to wait for a membership change, one to finish
@@ -140,9 +141,9 @@ impl Raft {
     /// Waits until all proposals are committed and the transferee has them, for a lease at most.
     /// Returns the transferee, which is `to` or any voter that answers, and the term.
     async fn drain(&self, to: Option<MemberId>, deadline: Instant) -> Option<(MemberId, u64)> {
-        let end = (Instant::now() + self.0.lease.get()).min(deadline);
+        let end = (time::now() + self.0.lease.get()).min(deadline);
         let mut unfit = vec![self.0.member];
-        while Instant::now() < end {
+        while time::now() < end {
             let metrics = self.0.raft.metrics().borrow_watched().clone();
             let membership = metrics.membership_config.membership();
             let reachable = self.0.peers.reachable(self.0.lease.get());
@@ -155,7 +156,7 @@ impl Raft {
                 continue;
             };
             // The member may have stopped since its last answer.
-            let soon = Instant::now() + self.0.lease.get() / 2;
+            let soon = time::now() + self.0.lease.get() / 2;
             match self.probe(id, membership.get_node(&id)?, soon.min(deadline)).await {
                 Ok(_) => return Some((id, metrics.current_term)),
                 Err(_) => unfit.push(id),
@@ -199,7 +200,7 @@ pub(crate) async fn leave_full_disk(
         sleep(DISK_INTERVAL).await;
         let Some(raft) = raft.upgrade().map(Raft) else { return };
         let Some(transferee) = raft.voter_with_free_space().await else { continue };
-        let deadline = Instant::now() + raft.hand_over_time();
+        let deadline = time::now() + raft.hand_over_time();
         let transferred = raft.transfer_to_member(Some(transferee), deadline).await;
         drop(raft);
         if let Err(error) = transferred {

@@ -6,9 +6,9 @@
 //! thread that writes, and would delay elections.
 
 use std::collections::VecDeque;
-use std::time::Instant;
 
 use openraft::EntryPayload;
+use tokio::time::Instant;
 
 use crate::log::manifest::Anchor;
 use crate::types::{LeaderId, LogEntry, LogId, Vote};

@@ -102,7 +102,10 @@ where
     P: FnOnce() -> Result<Writer, OpenError> + Send + 'static,
 {
     let (opened, outcome) = oneshot::channel();
+    let runtime = tokio::runtime::Handle::current();
     let body = move || {
+        // `LogState` compares times of this thread with times of the runtime.
+        let _clock = runtime.enter();
         let prepared = catch_unwind(AssertUnwindSafe(prepare));
         let prepared =
             prepared.unwrap_or_else(|panic| Err(OpenError::damaged(&path, panic_message(&*panic))));

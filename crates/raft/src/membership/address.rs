@@ -20,6 +20,7 @@ use crate::records::put_member;
 use crate::rpc::network::unexpected;
 use crate::rpc::transport::RpcError;
 use crate::rpc::{Request, Response};
+use crate::time;
 use crate::types::{Member, MemberId};
 
 impl Raft {
@@ -154,7 +155,7 @@ impl Raft {
         member: &Member,
         deadline: Instant,
     ) -> Result<MemberStatus, RpcError> {
-        let time_limit = deadline.saturating_duration_since(Instant::now()).min(PROBE_TIMEOUT);
+        let time_limit = deadline.saturating_duration_since(time::now()).min(PROBE_TIMEOUT);
         let call = || self.0.peers.call(to, member, Request::Status(()), time_limit);
         let answered = match call().await {
             // The channel may have returned an old connect error, so retry once.

@@ -30,6 +30,7 @@ use crate::leadership::Leadership;
 use crate::raft::Raft;
 use crate::rpc::transport::RpcError;
 use crate::rpc::{Request, Response};
+use crate::time;
 use crate::types::{Member, MemberId, Membership, Metrics, Types};
 
 /// Maximum number of changes that wait for the membership lock.
@@ -83,7 +84,7 @@ impl Raft {
                 Some((id, member)) => self.change_there(id, &member, &change, deadline).await,
                 None => self.change_here(change.clone(), deadline).await,
             };
-            let last = Instant::now() + PAUSE >= deadline;
+            let last = time::now() + PAUSE >= deadline;
             match tried {
                 Err(MembershipError::NotLeader { .. }) if !last => sleep(PAUSE).await,
                 tried => return tried,
@@ -98,7 +99,7 @@ impl Raft {
         change: &Change,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        let began = Instant::now();
+        let began = time::now();
         let within = deadline.saturating_duration_since(began);
         match self.0.peers.call(id, member, change.request(within), within).await {
             Ok(Response::Done(())) => Ok(()),
@@ -107,7 +108,7 @@ impl Raft {
                 Err(MembershipError::NotLeader { leader: None })
             }
             Ok(_) | Err(RpcError::NoReply(_)) => {
-                Err(MembershipError::Unknown { waited: began.elapsed() })
+                Err(MembershipError::Unknown { waited: time::now() - began })
             }
         }
     }
@@ -118,7 +119,7 @@ impl Raft {
         change: Change,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        let began = Instant::now();
+        let began = time::now();
         let busy = || MembershipError::Busy { retry_after: RETRY_AFTER };
         let _place = self.0.waiting_changes.try_acquire().map_err(|_| busy())?;
         let lock = timeout_at(deadline.into(), self.0.membership_lock.lock()).await;
@@ -140,7 +141,7 @@ impl Raft {
         tokio::select! {
             made = timeout_at(deadline.into(), made) => match made {
                 Ok(made) => made,
-                Err(_) => Err(MembershipError::Unknown { waited: began.elapsed() }),
+                Err(_) => Err(MembershipError::Unknown { waited: time::now() - began }),
             },
             reason = self.0.fault.raised() => Err(reason.into()),
         }
@@ -197,7 +198,7 @@ impl Raft {
         if !self.has_caught_up(id, deadline).await || !self.is_ready(id, &member, deadline).await {
             // Best effort: a learner that does not answer does no harm.
             let gone = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
-            let removed = self.commit_change(gone, Instant::now() + 4 * self.0.heartbeat).await;
+            let removed = self.commit_change(gone, time::now() + 4 * self.0.heartbeat).await;
             tracing::info!(%node, removed = removed.is_ok(), "a new member did not catch up");
             return Err(MembershipError::Behind { node });
         }
@@ -216,7 +217,7 @@ impl Raft {
         applied: u64,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        let began = Instant::now();
+        let began = time::now();
         self.read_index(deadline).await?;
         // An uncommitted removal may be lost with this leader, and the member would count again.
         let mut metrics = self.0.raft.metrics();
@@ -233,7 +234,7 @@ impl Raft {
                 }
                 None => Err(MembershipError::Removed { node }),
             },
-            _ => Err(MembershipError::Unknown { waited: began.elapsed() }),
+            _ => Err(MembershipError::Unknown { waited: time::now() - began }),
         }
     }
 
@@ -306,14 +307,14 @@ impl Raft {
             return Err(MembershipError::LastManager);
         }
         let needed = voters.len() / 2 + 1;
-        let end = (Instant::now() + self.0.lease.get()).min(deadline);
+        let end = (time::now() + self.0.lease.get()).min(deadline);
         loop {
             let reachable = self.0.peers.reachable(self.0.lease.get());
             if voters.intersection(&reachable).count() >= needed {
                 return Ok(());
             }
             self.require_leadership()?;
-            if Instant::now() + PAUSE >= end {
+            if time::now() + PAUSE >= end {
                 let membership = self.membership();
                 let nodes =
                     voters.intersection(&reachable).filter_map(|id| membership.get_node(id));
@@ -328,7 +329,7 @@ impl Raft {
     /// votes, the cluster may not get a quorum without it.
     async fn is_ready(&self, id: MemberId, member: &Member, deadline: Instant) -> bool {
         let until = before_the_vote(deadline);
-        while Instant::now() < until {
+        while time::now() < until {
             let asked = self.0.peers.call(id, member, Request::Ready(()), PROBE_TIMEOUT).await;
             if let Ok(Response::Done(())) = asked {
                 return true;
@@ -354,12 +355,12 @@ impl Raft {
         change: ChangeMembers<MemberId, Member>,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        let began = Instant::now();
+        let began = time::now();
         loop {
             let changed = self.0.raft.change_membership(change.clone(), false);
             let changed = match timeout_at(deadline.into(), changed).await {
                 Ok(changed) => changed.map_err(|error| self.not_committed(&error)),
-                Err(_) => return Err(MembershipError::Unknown { waited: began.elapsed() }),
+                Err(_) => return Err(MembershipError::Unknown { waited: time::now() - began }),
             };
             match changed {
                 Ok(written) => {
@@ -395,7 +396,7 @@ impl Raft {
 
 /// The deadline for catching up. It leaves time for the change that makes the new member a voter.
 fn before_the_vote(deadline: Instant) -> Instant {
-    deadline - (deadline.saturating_duration_since(Instant::now()) / 4)
+    deadline - (deadline.saturating_duration_since(time::now()) / 4)
 }
 
 /// Length of this leader's log, including purged entries.

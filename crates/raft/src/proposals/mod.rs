@@ -27,6 +27,7 @@ use crate::raft::Raft;
 use crate::rpc::message::millis;
 use crate::rpc::transport::RpcError;
 use crate::rpc::{Request, Response};
+use crate::time;
 
 /// How long a member waits for a group that it has forwarded.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -190,7 +191,7 @@ impl Raft {
         let Some((id, member)) = self.0.leader() else {
             return Err(ProposeError::NotLeader { leader: None });
         };
-        let began = Instant::now();
+        let began = time::now();
         let within = deadline.saturating_duration_since(began);
         let request = Request::Propose(v1::Propose {
             is_status: lane == Lane::Status,
@@ -201,7 +202,7 @@ impl Raft {
             answered = self.0.peers.call(id, &member, request, within) => answered,
             reason = self.0.fault.raised() => return Err(reason.into()),
         };
-        let unknown = || ProposeError::Unknown { waited: began.elapsed() };
+        let unknown = || ProposeError::Unknown { waited: time::now() - began };
         let answer = match answered {
             Ok(Response::Propose(answer)) => answer,
             Err(RpcError::Unreachable(_) | RpcError::Rejected(_)) => {
@@ -224,7 +225,7 @@ impl Raft {
     /// Waits until this replica has applied the entry at `index`, until `deadline` and for two
     /// leases at most: a member that the entry removed never applies it.
     pub(crate) async fn wait_applied(&self, index: u64, deadline: Instant) {
-        let deadline = deadline.min(Instant::now() + 2 * self.0.lease.get());
+        let deadline = deadline.min(time::now() + 2 * self.0.lease.get());
         let mut metrics = self.0.raft.metrics();
         let applied =
             metrics.wait_until(|now| now.last_applied.is_some_and(|last| last.index >= index));

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::error::ReadError;
 use crate::types::LogId;
 
 /// Time of the last contact with a leader that had a quorum.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LeaderContact(Arc<Mutex<Option<std::time::Instant>>>);
+pub(crate) struct LeaderContact(Arc<Mutex<Option<Instant>>>);
 
 impl LeaderContact {
     pub(super) fn note(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(std::time::Instant::now());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     pub(super) fn age(&self) -> Option<Duration> {

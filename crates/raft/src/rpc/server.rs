@@ -7,7 +7,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -32,6 +32,7 @@ use crate::membership::{Change, RETRY_AFTER};
 use crate::proposals::queue::Lane;
 use crate::raft::Raft;
 use crate::records::{RecordError, member, put_log_id, required};
+use crate::time;
 use crate::types::{Member, Types, Vote};
 
 /// Maximum time for a request.
@@ -93,7 +94,7 @@ impl RaftService {
             Request::Ready(()) => done(Err(MembershipError::Busy { retry_after: RETRY_AFTER })),
             Request::MovedTo(addr) => {
                 let moved = Member { node: caller, addr };
-                let deadline = Instant::now() + TIMEOUT;
+                let deadline = time::now() + TIMEOUT;
                 done(self.raft.follow_address(message.from, moved, deadline).await)
             }
             request => {
@@ -169,7 +170,7 @@ impl RaftService {
     }
 
     async fn serve_member(&self, request: Request) -> Result<Response, Status> {
-        let by = |ms| Instant::now() + Duration::from_millis(ms).min(TIMEOUT);
+        let by = |ms| time::now() + Duration::from_millis(ms).min(TIMEOUT);
         Ok(match request {
             Request::Propose(v1::Propose { is_status, group, timeout_ms }) => {
                 let lane = if is_status { Lane::Status } else { Lane::Control };
@@ -205,7 +206,7 @@ impl RaftService {
             }
             Request::Probe(record) => {
                 let (id, member) = member(record).map_err(malformed)?;
-                done(self.raft.probe(id, &member, Instant::now() + TIMEOUT).await.map(drop))
+                done(self.raft.probe(id, &member, time::now() + TIMEOUT).await.map(drop))
             }
             Request::TransferLeader(request) => {
                 let request = transfer(request).map_err(malformed)?;

@@ -1,6 +1,6 @@
 //! Members whose address changes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use testkit::eventually;
 
@@ -8,10 +8,11 @@ use super::cluster::{Cluster, addr, node};
 use super::damage::copy;
 use super::membership::open_copy;
 use super::{create, get, sealer, soon};
+use crate::time::now;
 use crate::types::Member;
 use crate::{Lane, Limits, MembershipError, Options, ProposeError, Raft};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_moves_to_another_address() {
     let mut cluster = Cluster::of(3, 26, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -31,14 +32,14 @@ async fn a_member_moves_to_another_address() {
 
 /// The member that stays has one entry more, so only it can be elected, but it does not know the
 /// new address of the other member.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_members_have_a_quorum_again_after_one_moved() {
     let mut cluster = Cluster::of(2, 34, Limits::default()).await;
     let stays = cluster.leader().await;
     let moves = 1 - stays;
     cluster.kill(moves).await;
     let group = create("uncommitted", b"");
-    let deadline = Instant::now() + Duration::from_millis(200);
+    let deadline = now() + Duration::from_millis(200);
     let written = cluster.raft(stays).propose(Lane::Control, group, deadline).await;
     assert!(matches!(written, Err(ProposeError::Unknown { .. })), "{written:?}");
     let options = Options { addr: addr(7), ..cluster.options(moves) };
@@ -58,7 +59,7 @@ async fn two_members_have_a_quorum_again_after_one_moved() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_new_address_of_a_copy_is_refused() {
     let mut cluster = Cluster::of(3, 35, Limits::default()).await;
     let original = (cluster.leader().await + 1) % 3;
@@ -76,7 +77,7 @@ async fn the_new_address_of_a_copy_is_refused() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_address_at_which_no_member_reaches_the_leader_is_refused() {
     let cluster = Cluster::of(3, 33, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -89,7 +90,7 @@ async fn an_address_at_which_no_member_reaches_the_leader_is_refused() {
 }
 
 /// Otherwise a copy of its disk could lead in the same term.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_restarts_at_another_address_needs_an_election() {
     let mut cluster = Cluster::of(1, 32, Limits::default()).await;
     let before = cluster.raft(0).info().term;

@@ -5,7 +5,7 @@ use testkit::eventually;
 use super::cluster::Cluster;
 use crate::{ELECTION_TIMEOUT, Limits};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leader_raises_the_election_timeout_of_all_members() {
     let cluster = Cluster::of(3, 1, Limits::default()).await;
     let timeout = |number: usize| cluster.raft(number).election_timeout();
@@ -21,14 +21,14 @@ async fn a_deposed_leader_raises_the_election_timeout_of_all_members() {
     let deadline = super::soon();
     while cluster.raft(old).transfer_leadership(super::cluster::node(old), deadline).await.is_err()
     {
-        assert!(std::time::Instant::now() < deadline, "{old} does not lead again");
+        assert!(crate::time::now() < deadline, "{old} does not lead again");
     }
     let have_grown = || others.iter().all(|it| timeout(*it) > ELECTION_TIMEOUT);
     eventually("the followers take it over", have_grown).await;
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_transfer_of_the_leadership_keeps_the_election_timeout() {
     let cluster = Cluster::of(3, 2, Limits::default()).await;
     let old = cluster.leader().await;

@@ -1,10 +1,12 @@
 //! Several members in one process, with a store each, over a simulated network.
+//!
+//! With `start_paused`, the cluster runs on [`testkit::clock`], so only the faults of a test end a lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, pending};
 use futures::stream;
@@ -16,12 +18,14 @@ use swarm_state::{Accepted, Snapshot};
 use swarm_types::{Group, IdSource, NodeId};
 use tempfile::TempDir;
 use testkit::eventually;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 
 use super::{create, sealer, soon};
 use crate::disk::Disk;
 use crate::rpc::server::RaftService;
 use crate::rpc::transport::{Dial, RpcError, Transport, rpc_error};
+use crate::time::now;
 use crate::types::Member;
 use crate::{Lane, Leadership, Limits, Options, ProposeError, Raft};
 
@@ -208,8 +212,6 @@ pub(super) struct Cluster {
     pub(super) net: Arc<Net>,
     pub(super) rafts: Vec<Option<Raft>>,
     pub(super) limits: Limits,
-    /// [`Options::election`] of members that start later.
-    pub(super) election: Option<(Duration, Duration)>,
     /// Disks of the first members. Later members use the default.
     disks: Vec<Disk>,
     home: TempDir,
@@ -223,11 +225,13 @@ impl Cluster {
 
     /// A cluster with one voter for each of these disks.
     pub(super) async fn on(disks: Vec<Disk>, seed: u64, limits: Limits) -> Self {
+        if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            testkit::clock::skip_idle_time();
+        }
         let home = tempfile::tempdir().unwrap();
         let net = Net::seeded(seed);
         let rafts = Vec::new();
-        let election = None;
-        let mut this = Self { net, rafts, limits, election, disks, home };
+        let mut this = Self { net, rafts, limits, disks, home };
         let first = Arc::unwrap_or_clone(create("founding", b""));
         let disk = this.disk(0);
         let founder = Raft::bootstrap_on(disk, this.options(0), sealer(), first).await.unwrap();
@@ -242,8 +246,7 @@ impl Cluster {
     pub(super) fn options(&self, number: usize) -> Options {
         let dial = Dial::over(End { net: self.net.clone(), me: number });
         let options = Options::new(self.dir(number), node(number), addr(number));
-        let election = self.election.unwrap_or(options.election);
-        Options { dial, limits: self.limits, election, ..options }
+        Options { dial, limits: self.limits, ..options }
     }
 
     fn disk(&self, number: usize) -> Disk {
@@ -347,7 +350,7 @@ impl Cluster {
             if next != old {
                 return next;
             }
-            assert!(Instant::now() < deadline, "{old} leads on: {tried:?}");
+            assert!(now() < deadline, "{old} leads on: {tried:?}");
         }
     }
 
@@ -368,7 +371,8 @@ impl Cluster {
                 Ok(snapshot) => return snapshot,
                 Err(error) => {
                     let infos: Vec<_> = self.rafts.iter().flatten().map(Raft::info).collect();
-                    assert!(Instant::now() < deadline, "{number}: {error}: {infos:?}");
+                    assert!(now() < deadline, "{number}: {error}: {infos:?}");
+                    tokio::time::sleep(PAUSE).await;
                 }
             }
         }
@@ -386,6 +390,8 @@ pub(super) fn addr(number: usize) -> String {
     format!("10.0.0.{}:2377", number + 1)
 }
 
+/// Pause before a retry.
+const PAUSE: Duration = Duration::from_millis(10);
 /// Timeout of the first attempt to write.
 const ATTEMPT: Duration = Duration::from_millis(800);
 
@@ -397,14 +403,14 @@ pub(super) async fn put(raft: &Raft, name: &str, data: &[u8]) -> Accepted {
 pub(super) async fn write(raft: &Raft, group: Arc<Group>, mut time_limit: Duration) -> Accepted {
     let deadline = soon();
     loop {
-        match raft.propose(Lane::Control, group.clone(), Instant::now() + time_limit).await {
+        match raft.propose(Lane::Control, group.clone(), now() + time_limit).await {
             Ok(accepted) => return accepted,
             // On a slow machine, all answers may be later than the first timeout.
             Err(ProposeError::Unknown { .. }) => time_limit = time_limit * 3 / 2,
             Err(ProposeError::NotLeader { .. } | ProposeError::Busy { .. }) => {}
             Err(other) => panic!("{group:?}: {other}"),
         }
-        assert!(Instant::now() < deadline, "{group:?} was never acknowledged");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert!(now() < deadline, "{group:?} was never acknowledged");
+        tokio::time::sleep(PAUSE).await;
     }
 }

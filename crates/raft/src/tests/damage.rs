@@ -6,13 +6,12 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use testkit::eventually;
 
-use super::{found, get, options, put, sealer, soon};
+use super::{found, get, options, put, quick, sealer, soon};
 use crate::{Leadership, Limits, Options, Raft};
 
 const ENTRIES: usize = 80;
@@ -36,7 +35,7 @@ async fn build(dir: &Path) {
 /// Checks that every acknowledged entry is there, or that the error names a file. Returns whether
 /// the store opened.
 async fn check(dir: &Path, what: &str) -> bool {
-    let opened = tokio::time::timeout(Duration::from_secs(20), Raft::open(options(dir), sealer()));
+    let opened = tokio::time::timeout_at(soon().into(), Raft::open(quick(options(dir)), sealer()));
     let raft = match opened.await.unwrap_or_else(|_| panic!("{what}: does not open in time")) {
         Ok(raft) => raft,
         Err(error) => {
@@ -130,8 +129,9 @@ async fn damage_is_refused_or_harmless() {
 }
 
 /// sled may lose its newest content without an error.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_log_without_its_newest_entries_is_refused() {
+    testkit::clock::skip_idle_time();
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("now");
     fs::create_dir(&dir).unwrap();

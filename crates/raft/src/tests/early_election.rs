@@ -1,7 +1,7 @@
 //! Elections at the end of the lease. The followers' timers are off, so every election is an early
 //! one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::rt::WatchReceiver as _;
 use testkit::eventually;
@@ -10,6 +10,7 @@ use tokio::time::timeout_at;
 use super::cluster::Cluster;
 use super::soon;
 use crate::Limits;
+use crate::time::now;
 
 /// A cluster, its leader and its followers.
 async fn without_timers(seed: u64) -> (Cluster, usize, [usize; 2]) {
@@ -29,7 +30,7 @@ async fn write_to_all(cluster: &Cluster, leader: usize) {
     eventually("all have it", || (0..3).all(|number| last(number) == last(leader))).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_killed_leader_is_replaced_without_the_election_timeout() {
     let (mut cluster, old, followers) = without_timers(81).await;
     write_to_all(&cluster, old).await;
@@ -46,7 +47,7 @@ async fn a_killed_leader_is_replaced_without_the_election_timeout() {
 }
 
 /// After a transfer, the lease of the former leader ends when its follower leads already.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_asks_for_no_votes() {
     let (cluster, leader, _) = without_timers(84).await;
 
@@ -56,7 +57,7 @@ async fn a_leader_asks_for_no_votes() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_late_answer_to_an_earlier_append_does_not_shorten_the_lease() {
     let cluster = Cluster::of(1, 85, Limits::default()).await;
     let lease = cluster.raft(0).granted_lease();
@@ -70,12 +71,12 @@ async fn the_late_answer_to_an_earlier_append_does_not_shorten_the_lease() {
 }
 
 /// The followers cannot tell this from the end of the leader's process.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_follower_votes_within_the_lease_of_a_leader_whose_connections_are_reset() {
     let (cluster, old, followers) = without_timers(82).await;
     let term = cluster.raft(old).info().term;
     let lease = cluster.raft(old).0.lease.get();
-    let before_last_append = Instant::now();
+    let before_last_append = now();
     write_to_all(&cluster, old).await;
 
     for follower in followers {
@@ -84,27 +85,21 @@ async fn no_follower_votes_within_the_lease_of_a_leader_whose_connections_are_re
 
     let has_voted = |number: &usize| cluster.raft(*number).info().term > term;
     eventually("a follower votes", || followers.iter().any(has_voted)).await;
-    let waited = before_last_append.elapsed();
+    let waited = now() - before_last_append;
     assert!(waited >= lease, "a follower voted after {waited:?}");
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn one_follower_whose_connections_are_reset_does_not_raise_its_term() {
     let (cluster, leader, [refused, other]) = without_timers(83).await;
     write_to_all(&cluster, leader).await;
     let term = cluster.raft(leader).info().term;
-    // Renew the lease of the second follower by hand: on a busy machine, heartbeats may arrive too late.
-    let renew = || {
-        let lease = cluster.raft(other).granted_lease();
-        lease.grant(tokio::time::Instant::now(), Duration::from_secs(60));
-    };
 
     cluster.net.reset(leader, refused);
 
     let terms = || [leader, refused, other].map(|number| cluster.raft(number).info().term);
     eventually("it has tried five times", || {
-        renew();
         cluster.net.resets(refused, leader) >= 5 || terms() != [term; 3]
     })
     .await;

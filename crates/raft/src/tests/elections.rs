@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
@@ -16,14 +16,15 @@ use crate::disk::{Disk, Step, Witness};
 use crate::rpc::message::{Append, put_vote_request, vote_result};
 use crate::rpc::server::RaftService;
 use crate::rpc::{Request, Response};
+use crate::time::now;
 use crate::types::Vote;
-use crate::{Lane, Leadership, Limits, ProposeError, ReadError};
+use crate::{ELECTION_TIMEOUT, Lane, Leadership, Limits, ProposeError, ReadError};
 
 pub(super) fn leads(cluster: &Cluster, number: usize) -> bool {
     matches!(*cluster.raft(number).leadership().borrow(), Leadership::Leader { .. })
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn any_member_takes_writes_and_reads() {
     let cluster = Cluster::of(3, 1, Limits::default()).await;
 
@@ -42,7 +43,7 @@ async fn any_member_takes_writes_and_reads() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_has_applied_a_write_when_it_acknowledges_it() {
     let cluster = Cluster::of(3, 7, Limits::default()).await;
     let follower = cluster.raft((cluster.leader().await + 1) % 3);
@@ -56,7 +57,7 @@ async fn a_follower_has_applied_a_write_when_it_acknowledges_it() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_killed_leader_is_replaced_and_returns() {
     let mut cluster = Cluster::of(3, 2, Limits::default()).await;
     for round in 0..3 {
@@ -64,12 +65,12 @@ async fn a_killed_leader_is_replaced_and_returns() {
         cluster.put(old, &format!("before-{round}"), b"").await;
         let term = cluster.raft(old).info().term;
         cluster.kill(old).await;
-        let killed = Instant::now();
+        let killed = now();
 
         let other = (old + 1) % 3;
         cluster.put(other, &format!("after-{round}"), b"").await;
 
-        println!("leader killed to next acknowledged write: {:?}", killed.elapsed());
+        assert!(now() - killed < 2 * ELECTION_TIMEOUT, "{:?}", now() - killed);
         let next = cluster.leader().await;
         assert!(next != old && cluster.raft(next).info().term > term);
         cluster.start(old).await;
@@ -80,7 +81,7 @@ async fn a_killed_leader_is_replaced_and_returns() {
 }
 
 /// A new leader does not know which entries its followers have.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn next_leader_sends_only_missing_entries() {
     let mut cluster = Cluster::of(3, 13, Limits::default()).await;
     let old = cluster.leader().await;
@@ -102,14 +103,7 @@ async fn next_leader_sends_only_missing_entries() {
     cluster.end().await;
 }
 
-/// Sleeps in small steps, so that a busy machine delays this timeout as much as the read.
-async fn five_seconds() {
-    for _ in 0..50 {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_partitioned_leader_is_replaced_and_returns() {
     let cluster = Cluster::of(3, 3, Limits::default()).await;
     let old = cluster.leader().await;
@@ -118,7 +112,7 @@ async fn a_partitioned_leader_is_replaced_and_returns() {
     cluster.isolate(&[old]);
     let lost = {
         let raft = cluster.raft(old).clone();
-        let lease = Instant::now() + Duration::from_secs(1);
+        let lease = now() + Duration::from_secs(1);
         tokio::spawn(async move { raft.propose(Lane::Control, create("lost", b""), lease).await })
     };
     eventually("the old leader gives up", || !leads(&cluster, old)).await;
@@ -126,18 +120,11 @@ async fn a_partitioned_leader_is_replaced_and_returns() {
     assert!(!leads(&cluster, old));
     cluster.put(next, "kept", b"").await;
     let lost = lost.await.unwrap();
-    // On a busy machine, the lease may end before the proposal.
-    assert!(
-        matches!(lost, Err(ProposeError::Unknown { .. } | ProposeError::NotLeader { .. })),
-        "{lost:?}"
-    );
+    assert!(matches!(lost, Err(ProposeError::Unknown { .. })), "{lost:?}");
     let refused = cluster.raft(old).propose(Lane::Control, create("no", b""), soon()).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
 
-    let read = tokio::select! {
-        read = cluster.raft(old).read(soon()) => read,
-        () = five_seconds() => panic!("no answer: without a quorum it comes in 3 s"),
-    };
+    let read = cluster.raft(old).read(now() + Duration::from_secs(3)).await;
     let Err(ReadError::NoQuorum { reachable, .. }) = read else { panic!("{read:?}") };
     assert_eq!(reachable, [node(old)]);
     assert!(get(&cluster.raft(old).stale().snapshot, "kept").is_none());
@@ -148,7 +135,7 @@ async fn a_partitioned_leader_is_replaced_and_returns() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_nothing_is_acknowledged() {
     let cluster = Cluster::of(5, 4, Limits::default()).await;
     cluster.isolate(&[0]);
@@ -156,7 +143,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
     cluster.isolate(&[2]);
     eventually("nobody leads", || (0..5).all(|number| !leads(&cluster, number))).await;
 
-    let deadline = Instant::now() + Duration::from_millis(500);
+    let deadline = now() + Duration::from_millis(500);
     for number in 0..5 {
         let group = create(&format!("never-{number}"), b"");
         let result = cluster.raft(number).propose(Lane::Control, group, deadline).await;
@@ -176,7 +163,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
 }
 
 /// The old leader can send but not receive.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_receives_nothing_is_replaced() {
     let cluster = Cluster::of(3, 5, Limits::default()).await;
     let old = cluster.leader().await;
@@ -214,15 +201,14 @@ impl Witness for Gate {
     fn before(&self, step: Step, _: &Path) -> io::Result<()> {
         if matches!(step, Step::SyncData) {
             let closed = self.closed.lock().unwrap();
-            let time_limit = Duration::from_secs(20);
-            let _ = self.moved.wait_timeout_while(closed, time_limit, |closed| *closed).unwrap();
+            drop(self.moved.wait_while(closed, |closed| *closed).unwrap());
         }
         Ok(())
     }
 }
 
 /// The followers commit without the leader's disk, until the queue of its log is full.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_disk_hangs_is_replaced_and_follows() {
     let mut cluster = Cluster::of(3, 10, Limits::default()).await;
     let gates: [Arc<Gate>; 3] = Default::default();
@@ -259,7 +245,7 @@ async fn a_leader_whose_disk_hangs_is_replaced_and_follows() {
 }
 
 /// Members send their requests again after each timeout.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_whose_disk_hangs_refuses_requests_when_64_wait() {
     let gate = Arc::new(Gate::default());
     let cluster = Cluster::on(vec![Disk::seen_by(gate.clone())], 14, Limits::default()).await;
@@ -285,7 +271,7 @@ async fn a_member_whose_disk_hangs_refuses_requests_when_64_wait() {
 }
 
 /// Leases of ten minutes block all other elections, so a new leader proves the transfer.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn transfer_does_not_wait_for_the_lease() {
     let cluster = Cluster::of(5, 15, Limits::default()).await;
     let old = cluster.leader().await;
@@ -302,7 +288,7 @@ async fn transfer_does_not_wait_for_the_lease() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn transfer_passes_over_a_member_that_has_just_ended() {
     let mut cluster = Cluster::of(3, 17, Limits::default()).await;
     let old = cluster.leader().await;
@@ -316,7 +302,7 @@ async fn transfer_passes_over_a_member_that_has_just_ended() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_transfer_is_followed_by_an_election() {
     let cluster = Cluster::of(2, 18, Limits::default()).await;
     let old = cluster.leader().await;
@@ -331,7 +317,7 @@ async fn lost_transfer_is_followed_by_an_election() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_members_may_restart_one_after_the_other_and_at_once() {
     let mut cluster = Cluster::of(3, 11, Limits::default()).await;
     let mut written = Vec::new();
@@ -363,7 +349,7 @@ async fn all_members_may_restart_one_after_the_other_and_at_once() {
 }
 
 /// The commit index on its disk is older than its last acknowledgement.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn restarted_leader_serves_acknowledged_writes() {
     let mut cluster = Cluster::of(3, 9, Limits::default()).await;
     for round in 0..2 {
@@ -384,7 +370,7 @@ async fn restarted_leader_serves_acknowledged_writes() {
 }
 
 /// Two of five members can reach each other: the leader has no quorum.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_is_up_to_date_only_if_its_leader_has_a_quorum() {
     let cluster = Cluster::of(5, 8, Limits::default()).await;
     let old = cluster.leader().await;
@@ -403,7 +389,7 @@ async fn a_follower_is_up_to_date_only_if_its_leader_has_a_quorum() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_group_is_written_only_in_the_term_it_depends_on() {
     let cluster = Cluster::of(3, 6, Limits::default()).await;
     let old = cluster.leader().await;
@@ -424,7 +410,7 @@ async fn a_group_is_written_only_in_the_term_it_depends_on() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn partitioned_follower_forgets_its_leader_and_keeps_its_term() {
     let cluster = Cluster::of(3, 31, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -448,7 +434,7 @@ async fn partitioned_follower_forgets_its_leader_and_keeps_its_term() {
 }
 
 /// The follower's own lease would be shorter.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_respects_the_lease_in_the_appends_of_its_leader() {
     let cluster = Cluster::of(3, 16, Limits::default()).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -463,10 +449,8 @@ async fn a_follower_respects_the_lease_in_the_appends_of_its_leader() {
     let request = put_vote_request(&VoteRequest::new(Vote::new(term + 9, 9), raft.0.log.last()));
     let request = raft.peers().request(raft.peers().me(), request);
 
-    for _ in 0..50 {
-        grant(Duration::from_secs(60));
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    grant(Duration::from_secs(60));
+    tokio::time::sleep(Duration::from_secs(5)).await;
     let answer = RaftService::new(raft.clone()).answer(node(0), request).await.unwrap();
 
     let Some(Response::Vote(vote)) = answer.response else { panic!("{answer:?}") };

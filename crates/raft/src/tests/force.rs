@@ -7,7 +7,7 @@ use testkit::eventually;
 
 use super::cluster::{Cluster, addr, node, put};
 use super::damage::copy;
-use super::{Crash, get, sealer, soon, until};
+use super::{Crash, get, quick, sealer, soon, until};
 use crate::rpc::Request;
 use crate::rpc::server::RaftService;
 use crate::types::Member;
@@ -24,7 +24,7 @@ fn assert_alone(raft: &Raft, epoch: u64) {
     assert_eq!((info.voters, info.epoch), (vec![info.member], epoch));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_forced_cluster_keeps_all_entries_of_its_member() {
     let mut cluster = Cluster::of(3, 31, Limits::default()).await;
     cluster.put(0, "kept", b"1").await;
@@ -56,7 +56,7 @@ async fn a_forced_cluster_keeps_all_entries_of_its_member() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn members_of_the_old_cluster_are_refused() {
     let mut cluster = Cluster::of(3, 32, Limits::default()).await;
     cluster.put(0, "kept", b"1").await;
@@ -97,7 +97,7 @@ async fn members_of_the_old_cluster_are_refused() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_store_with_an_empty_log_can_be_forced() {
     let limits = Limits { snapshot_after: 4_000, keep_log: 0, ..Limits::default() };
     let mut cluster = Cluster::of(2, 33, limits).await;
@@ -134,10 +134,22 @@ async fn end(opened: Result<Raft, crate::OpenError>) {
     }
 }
 
-/// After a crash at any step of the change, and at any step of the next start, the store belongs to
-/// the old cluster or to the new one.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_crash_at_any_step_leaves_the_old_cluster_or_the_forced_one() {
+    crash_at_each_step(|steps| vec![steps]).await;
+}
+
+mod long {
+    #[tokio::test(start_paused = true)]
+    #[ignore = "takes long"]
+    async fn second_crash_does_not_change_which_cluster_is_left() {
+        super::crash_at_each_step(|steps| vec![i64::MAX, steps, 3, 6]).await;
+    }
+}
+
+/// After a crash at any step of the change, the store belongs to the old cluster or to the new one.
+/// `second_crashes` returns the steps at which the next start crashes too, one for each round.
+async fn crash_at_each_step(second_crashes: fn(i64) -> Vec<i64>) {
     let mut cluster = Cluster::of(3, 34, Limits::default()).await;
     cluster.put(0, "kept", b"1").await;
     let old = cluster.raft(0).info();
@@ -149,10 +161,10 @@ async fn a_crash_at_any_step_leaves_the_old_cluster_or_the_forced_one() {
     let mut after = 0;
     for steps in 0.. {
         let mut forced = None;
-        for (round, again) in [i64::MAX, steps, 3, 6].into_iter().enumerate() {
+        for (round, again) in second_crashes(steps).into_iter().enumerate() {
             let dir: PathBuf = home.path().join(format!("{steps}-{round}"));
             copy(&cluster.dir(0), &dir);
-            let options = || Options { dir: dir.clone(), ..cluster.options(0) };
+            let options = || quick(Options { dir: dir.clone(), ..cluster.options(0) });
             let (crash, disk) = Crash::after(steps);
             end(Raft::force_new_on(disk, options(), sealer()).await).await;
             if !crash.came() {

@@ -51,7 +51,7 @@ fn remove(name: &str) -> Group {
     Group { request, expect: Vec::new(), changes: vec![Change::RemoveConfig(config.id)] }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_with_a_full_disk_accepts_only_removals() {
     let (cluster, disks) = cluster(1, 71).await;
     cluster.put(0, "old", b"").await;
@@ -78,7 +78,7 @@ async fn a_leader_with_a_full_disk_accepts_only_removals() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_with_a_full_disk_does_not_block_writes() {
     let (cluster, disks) = cluster(3, 72).await;
     let leader = cluster.leader().await;
@@ -102,7 +102,7 @@ async fn a_follower_with_a_full_disk_does_not_block_writes() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_with_a_full_disk_transfers_its_leadership() {
     let (cluster, disks) = cluster(3, 73).await;
     let old = cluster.leader().await;

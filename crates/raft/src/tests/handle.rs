@@ -255,7 +255,7 @@ async fn a_shutdown_answers_all_callers() {
         async move { raft.shutdown().await }
     });
     for waiter in [in_flight, queued] {
-        let outcome = tokio::time::timeout(Duration::from_secs(10), waiter).await;
+        let outcome = tokio::time::timeout_at(soon().into(), waiter).await;
         let outcome = outcome.expect("nobody told it").unwrap();
         assert!(matches!(outcome, Err(ProposeError::Stopped(_))), "{outcome:?}");
     }
@@ -394,7 +394,7 @@ async fn dropping_the_last_handle_frees_the_files() {
     let dir = tempfile::tempdir().unwrap();
     drop(found(options(dir.path())).await);
 
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = soon();
     let raft = loop {
         match Raft::open(options(dir.path()), sealer()).await {
             Ok(raft) => break raft,

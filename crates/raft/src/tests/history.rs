@@ -1,6 +1,8 @@
 //! Random writes and reads at all members while members and network fail. No acknowledged write may
 //! be lost or happen twice, and every read must contain the writes that were acknowledged before it
 //! began. `SWARM_HISTORY_SEED` selects the faults.
+//!
+//! This cluster runs on several threads and in real time, to find races too.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,6 +20,8 @@ use crate::{Lane, Limits, Raft};
 const MEMBERS: usize = 3;
 const CLIENTS: usize = 6;
 const ROUNDS: usize = 6;
+/// Timeout of the first attempt of a request.
+const TIME_LIMIT: Duration = Duration::from_millis(400);
 
 /// The answers that the clients got.
 #[derive(Default)]
@@ -32,17 +36,18 @@ type Shared = Arc<Mutex<History>>;
 /// The running members.
 type Running = Arc<Mutex<Vec<Option<Raft>>>>;
 
-async fn client(number: usize, seed: u64, running: Running, history: Shared, until: Instant) {
+async fn client(number: usize, seed: u64, running: Running, history: Shared) {
     let mut random = StdRng::seed_from_u64(seed ^ number as u64);
     let mut count = 0;
-    while Instant::now() < until {
+    let mut time_limit = TIME_LIMIT;
+    loop {
         let at = random.random_range(0..MEMBERS);
         let raft = running.lock().unwrap()[at].clone();
         let Some(raft) = raft else {
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         };
-        let deadline = Instant::now() + Duration::from_millis(400);
+        let deadline = Instant::now() + time_limit;
         if random.random_ratio(1, 4) {
             read(&raft, &history, deadline).await;
         } else {
@@ -53,10 +58,15 @@ async fn client(number: usize, seed: u64, running: Running, history: Shared, unt
                     let seen = (accepted.version, Instant::now());
                     history.lock().unwrap().acknowledged.insert(name, seen);
                     count += 1;
+                    time_limit = TIME_LIMIT;
                 }
                 // The next attempt repeats the same group, perhaps at another member.
                 Err(_) => history.lock().unwrap().unknown += 1,
             }
+        }
+        if Instant::now() >= deadline {
+            // On a slow machine, all answers may take longer.
+            time_limit += TIME_LIMIT / 2;
         }
         tokio::time::sleep(Duration::from_millis(random.random_range(0..10))).await;
     }
@@ -142,10 +152,9 @@ async fn no_acknowledged_write_is_lost_and_no_read_is_old() {
     let history = Shared::default();
     let mut random = StdRng::seed_from_u64(seed);
     let rounds: usize = rounds.unwrap_or(ROUNDS);
-    let until = Instant::now() + Duration::from_secs(60 + 10 * rounds as u64);
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
-        clients.spawn(client(number, seed, running.clone(), history.clone(), until));
+        clients.spawn(client(number, seed, running.clone(), history.clone()));
     }
 
     for _ in 0..rounds {

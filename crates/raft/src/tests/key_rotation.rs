@@ -1,7 +1,5 @@
 //! Key rotation of a running store: it loses nothing, and does not need the old key afterwards.
 
-use std::time::Duration;
-
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::WatchReceiver as _;
@@ -11,7 +9,7 @@ use testkit::eventually;
 use tokio::task::JoinSet;
 
 use super::cluster::{self, Cluster};
-use super::{Crash, create, found, get, options, put, sealer, soon, until};
+use super::{Crash, create, found, get, options, put, quick, sealer, soon, until};
 use crate::types::{LeaderId, LogId, Vote};
 use crate::{Leadership, Limits, OpenError, Options, Raft};
 
@@ -25,20 +23,15 @@ pub(super) fn rotating() -> Sealer {
     next().also_opening(&Key::new([7; 32]), 1)
 }
 
-/// Leads at once: a crash at every step means many starts.
-fn quick(home: &TempDir) -> Options {
-    let election = (Duration::from_millis(20), Duration::from_millis(40));
-    Options { heartbeat: Duration::from_millis(10), election, ..options(home.path()) }
-}
-
 async fn opened(options: Options, with: Sealer) -> Raft {
     let raft = Raft::open(options, with).await.unwrap();
     until(raft.leadership(), |it| matches!(it, Leadership::Leader { .. })).await;
     raft
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn after_a_rotation_only_the_new_key_opens_the_store() {
+    testkit::clock::skip_idle_time();
     let home = TempDir::new().unwrap();
     let raft = found(options(home.path())).await;
     put(&raft, "before", &[b'x'; 20_000]).await;
@@ -59,7 +52,7 @@ async fn after_a_rotation_only_the_new_key_opens_the_store() {
     raft.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keys_rotate_during_writes_and_an_absent_member_catches_up() {
     let mut cluster = Cluster::of(3, 51, Limits::default()).await;
     cluster.put(0, "before", b"1").await;
@@ -95,7 +88,7 @@ async fn keys_rotate_during_writes_and_an_absent_member_catches_up() {
 }
 
 /// A snapshot that arrives with the old key during the rotation is sent again.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_sent_a_snapshot_can_change_its_key_meanwhile() {
     let mut cluster = Cluster::of(1, 52, Limits::default()).await;
     // Two chunks. The first arrives before the connection breaks.
@@ -126,8 +119,9 @@ async fn a_member_that_is_sent_a_snapshot_can_change_its_key_meanwhile() {
 }
 
 /// A snapshot that cannot be read stops the store.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_outgoing_snapshot_stays_readable_after_a_rotation() {
+    testkit::clock::skip_idle_time();
     let home = TempDir::new().unwrap();
     let raft = found(options(home.path())).await;
     raft.reseal(&sealer()).await.unwrap();
@@ -142,7 +136,7 @@ async fn an_outgoing_snapshot_stays_readable_after_a_rotation() {
 }
 
 /// A new leader can overwrite an uncommitted entry with an entry that has a lower term.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rotation_ends_if_its_last_entry_is_replaced() {
     let mut cluster = Cluster::of(2, 53, Limits::default()).await;
     let metrics = cluster.raft(1).openraft().metrics();
@@ -184,7 +178,8 @@ async fn a_crash_at_any_step_of_a_rotation_loses_nothing() {
         let home = TempDir::new().unwrap();
         let (crash, disk) = Crash::after(i64::MAX);
         let first = (*create("founding", b"first")).clone();
-        let raft = Raft::bootstrap_on(disk, quick(&home), sealer(), first).await.unwrap();
+        let raft =
+            Raft::bootstrap_on(disk, quick(options(home.path())), sealer(), first).await.unwrap();
         put(&raft, "kept", b"1").await;
         crash.arm(steps);
 
@@ -196,12 +191,12 @@ async fn a_crash_at_any_step_of_a_rotation_loses_nothing() {
             assert!(steps > 8, "cut {steps} times only");
             break;
         }
-        let raft = opened(quick(&home), rotating()).await;
+        let raft = opened(quick(options(home.path())), rotating()).await;
         assert_eq!(get(&raft.read(soon()).await.unwrap(), "kept"), Some(b"1".to_vec()), "{steps}");
         raft.reseal(&rotating()).await.unwrap();
         put(&raft, "more", b"2").await;
         raft.shutdown().await;
-        let raft = opened(quick(&home), next()).await;
+        let raft = opened(quick(options(home.path())), next()).await;
         let now = raft.read(soon()).await.unwrap();
         assert_eq!(get(&now, "kept"), Some(b"1".to_vec()), "{steps}");
         assert_eq!(get(&now, "more"), Some(b"2".to_vec()), "{steps}");

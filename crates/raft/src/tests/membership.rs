@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::rt::WatchReceiver as _;
 use testkit::eventually;
@@ -13,10 +13,11 @@ use super::damage::copy;
 use super::{create, get, sealer, soon};
 use crate::membership::matched;
 use crate::rpc::{Request, Response};
+use crate::time::now;
 use crate::types::{Member, Vote};
-use crate::{Limits, MembershipError, Options, Raft};
+use crate::{ELECTION_TIMEOUT, Limits, MembershipError, Options, Raft};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn members_come_and_go_while_others_write() {
     let mut cluster = Cluster::of(1, 21, Limits::default()).await;
     let stop = Arc::new(AtomicBool::new(false));
@@ -59,7 +60,7 @@ async fn members_come_and_go_while_others_write() {
 
 /// A cluster of two needs both stores. If the second could not be opened again, the cluster would
 /// never have a quorum.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_store_of_a_voter_can_be_opened_again() {
     let mut cluster = Cluster::of(1, 27, Limits::default()).await;
     cluster.join(1).await;
@@ -82,14 +83,14 @@ async fn the_store_of_a_voter_can_be_opened_again() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_removed_leader_transfers_its_leadership_first() {
     let cluster = Cluster::of(3, 22, Limits::default()).await;
     let old = cluster.leader().await;
 
-    let began = Instant::now();
+    let began = now();
     cluster.raft(old).remove(node(old), soon()).await.unwrap();
-    println!("a leader removed in {:?}", began.elapsed());
+    assert!(now() - began < ELECTION_TIMEOUT, "{:?}", now() - began);
 
     let others: Vec<usize> = (0..3).filter(|it| *it != old).collect();
     let next = cluster.leader_among(&others).await;
@@ -98,20 +99,20 @@ async fn a_removed_leader_transfers_its_leadership_first() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leadership_is_transferred_before_an_election_timeout() {
     let cluster = Cluster::of(3, 23, Limits::default()).await;
     let old = cluster.leader().await;
 
-    let began = Instant::now();
+    let began = now();
     cluster.hand_over(old).await;
     cluster.put((old + 1) % 3, "after", b"").await;
 
-    println!("handed over to next acknowledged write: {:?}", began.elapsed());
+    assert!(now() - began < ELECTION_TIMEOUT, "{:?}", now() - began);
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_chosen_member_becomes_the_leader() {
     let cluster = Cluster::of(3, 36, Limits::default()).await;
     let old = cluster.leader().await;
@@ -126,7 +127,7 @@ async fn a_chosen_member_becomes_the_leader() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_change_without_a_quorum_is_refused_and_changes_nothing() {
     let mut cluster = Cluster::of(3, 24, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -151,17 +152,9 @@ async fn a_change_without_a_quorum_is_refused_and_changes_nothing() {
 }
 
 /// After a pause of the leader's process, no answer is recent.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_waits_for_answers_after_a_pause_before_it_refuses_a_change() {
-    let mut cluster = Cluster::of(1, 26, Limits::default()).await;
-    // A long lease, so that the answers count on a busy machine too.
-    cluster.election = Some((Duration::from_secs(20), Duration::from_secs(30)));
-    cluster.kill(0).await;
-    cluster.start(0).await;
-    for number in 1..3 {
-        cluster.join(number).await;
-        cluster.add(number).await;
-    }
+    let cluster = Cluster::of(3, 26, Limits::default()).await;
     let raft = cluster.raft(0);
 
     // This forgets all earlier answers.
@@ -172,7 +165,7 @@ async fn a_leader_waits_for_answers_after_a_pause_before_it_refuses_a_change() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_with_a_deleted_store_is_replaced() {
     let mut cluster = Cluster::of(3, 25, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -195,7 +188,7 @@ async fn a_member_with_a_deleted_store_is_replaced() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_that_does_not_answer_is_not_added() {
     let mut cluster = Cluster::of(2, 27, Limits::default()).await;
     cluster.join(2).await;
@@ -214,7 +207,7 @@ async fn a_new_member_that_does_not_answer_is_not_added() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_members_publish_a_new_member() {
     let mut cluster = Cluster::of(2, 29, Limits::default()).await;
     let mut watchers = [cluster.raft(0).members(), cluster.raft(1).members()];
@@ -230,7 +223,7 @@ async fn all_members_publish_a_new_member() {
 }
 
 /// Wrong epoch, wrong raft id, and a caller that is not a member.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_request_for_another_member_is_refused() {
     use openraft::raft::{AppendEntriesRequest, VoteRequest};
     use swarm_proto::v1::{Propose, RaftRequest};
@@ -274,7 +267,7 @@ async fn a_request_for_another_member_is_refused() {
 }
 
 /// The member started an election as it was partitioned, and would return with a higher term.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_removed_voter_needs_a_new_raft_id() {
     let mut cluster = Cluster::of(4, 27, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -317,7 +310,7 @@ pub(super) async fn open_copy(cluster: &mut Cluster, of: usize) -> Member {
 }
 
 /// Counted as one member, the two would commit entries that neither of them has all of.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn copy_of_member_does_not_replace_it() {
     // A copy of a follower in a cluster of three, and of the leader in a cluster of one.
     for members in [3, 1] {
@@ -345,7 +338,7 @@ async fn copy_of_member_does_not_replace_it() {
 }
 
 /// The old image lacks entries that were committed with the help of this member.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_old_image_of_a_member_at_another_address_is_refused() {
     let mut cluster = Cluster::of(3, 31, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -370,7 +363,7 @@ async fn an_old_image_of_a_member_at_another_address_is_refused() {
 }
 
 /// The restored leader does not know the later members, and must not make them delete their stores.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restored_leader_refuses_members_with_newer_entries() {
     let mut cluster = Cluster::of(1, 28, Limits::default()).await;
     let image = cluster.dir(0).with_extension("image");

@@ -19,26 +19,19 @@ fn figure(raft: &Raft, name: &str) -> u64 {
     value.unwrap_or_else(|| panic!("{name} is not in {page}")).parse().unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_commit_that_is_cut_off_is_not_counted() {
     let cluster = Cluster::of(3, 11, Limits::default()).await;
-    let mut tries = 0..20;
-    let (old, before) = loop {
-        let old = cluster.leader().await;
-        let raft = cluster.raft(old);
-        let led = *cluster.raft(old).leadership().borrow();
-        cluster.put(old, "counted", b"").await;
-        let before = figure(raft, "swarm_raft_commit_seconds_count");
+    let old = cluster.leader().await;
+    let raft = cluster.raft(old);
+    let led = *raft.leadership().borrow();
+    cluster.put(old, "counted", b"").await;
+    let before = figure(raft, "swarm_raft_commit_seconds_count");
 
-        cluster.isolate(&[old]);
-        match raft.propose_as(led, Lane::Control, create("lost", b""), soon()).await {
-            Err(ProposeError::Unknown { .. }) => break (old, before),
-            // On a busy machine, the lease may end before the proposal.
-            Err(ProposeError::NotLeader { .. }) if tries.next().is_some() => cluster.net.heal(),
-            other => panic!("{other:?}"),
-        }
-    };
+    cluster.isolate(&[old]);
+    let lost = raft.propose_as(led, Lane::Control, create("lost", b""), soon()).await;
 
+    assert!(matches!(lost, Err(ProposeError::Unknown { .. })), "{lost:?}");
     assert!(before > 0);
     until(cluster.raft(old).leadership(), |it| !matches!(it, Leadership::Leader { .. })).await;
     assert_eq!(figure(cluster.raft(old), "swarm_raft_commit_seconds_count"), before);
@@ -96,7 +89,7 @@ async fn a_sync_that_failed_is_not_counted() {
     assert_eq!(figure(&raft, name), before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_election_is_counted_once_by_all() {
     let mut cluster = Cluster::of(3, 12, Limits::default()).await;
     let changes = |raft: &Raft| figure(raft, "swarm_raft_leader_changes_total");

@@ -37,6 +37,7 @@ use swarm_types::{Change, Config, Group, IdSource, NodeId, RequestId};
 use tokio::sync::watch;
 
 use crate::disk::{Disk, Step, Witness};
+use crate::time::now;
 use crate::{Lane, Leadership, Options, Raft};
 
 pub(crate) fn sealer() -> Sealer {
@@ -48,11 +49,22 @@ pub(crate) fn options(dir: &Path) -> Options {
     Options::new(dir.join("raft"), node, "127.0.0.1:2377".into())
 }
 
+/// A single member with these options leads at once, for tests with many starts.
+pub(crate) fn quick(options: Options) -> Options {
+    let election = (Duration::from_millis(20), Duration::from_millis(40));
+    Options { heartbeat: Duration::from_millis(10), election, ..options }
+}
+
 /// Timeout for all waits. Only failures take that long.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn soon() -> Instant {
-    Instant::now() + TIMEOUT
+    now() + TIMEOUT
+}
+
+/// Blocks a thread of the store, on the clock of the test.
+pub(crate) fn block_for(time: Duration) {
+    tokio::runtime::Handle::current().block_on(tokio::time::sleep(time));
 }
 
 /// Creates a config. The same name gives the same group with the same request id.

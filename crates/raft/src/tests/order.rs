@@ -77,8 +77,9 @@ fn short(steps: &[(Step, PathBuf)]) -> Vec<(Step, String)> {
     steps.iter().map(|(step, path)| (*step, name(path))).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_acknowledgement_follows_the_syncs_it_needs() {
+    testkit::clock::skip_idle_time();
     let dir = tempfile::tempdir().unwrap();
     let recorder = Arc::new(Recorder::default());
     let raft = recorder.found(options(dir.path())).await;
@@ -97,8 +98,9 @@ async fn an_acknowledgement_follows_the_syncs_it_needs() {
     raft.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn writes_are_synced_in_order_during_snapshots_and_purges() {
+    testkit::clock::skip_idle_time();
     let dir = tempfile::tempdir().unwrap();
     let recorder = Arc::new(Recorder::default());
     let limits = Limits { snapshot_after: 20_000, keep_log: 10_000, ..Limits::default() };
@@ -114,8 +116,9 @@ async fn writes_are_synced_in_order_during_snapshots_and_purges() {
     assert_ordered(&recorder.steps());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_failed_sync_stops_the_store_and_is_never_tried_again() {
+    testkit::clock::skip_idle_time();
     for (step, file) in [
         (Step::Write, "wal"),
         (Step::SyncData, "wal"),
@@ -150,8 +153,9 @@ async fn a_failed_sync_stops_the_store_and_is_never_tried_again() {
 }
 
 /// A kill between a write and its sync leaves the entry in the kernel's memory only.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn entries_are_synced_before_a_start_shows_them() {
+    testkit::clock::skip_idle_time();
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("now");
     std::fs::create_dir(&dir).unwrap();

@@ -14,7 +14,7 @@ use crate::disk::{Disk, Step, Witness};
 use crate::{Lane, Limits};
 
 /// The leader and one follower are a quorum only after the sync of the leader.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn followers_get_an_entry_before_the_sync_of_the_leader_but_do_not_apply_it() {
     let gates: [Arc<Gate>; 3] = Default::default();
     let disks = gates.iter().map(|gate| Disk::seen_by(gate.clone())).collect();
@@ -68,7 +68,7 @@ async fn on_doomed_disks(seed: u64) -> (Cluster, [Arc<Doomed>; 3]) {
 }
 
 /// In the same term, the leader would give the id of the lost entry to another entry.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term() {
     let (mut cluster, doomed) = on_doomed_disks(73).await;
     let old = cluster.leader().await;
@@ -95,7 +95,7 @@ async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn followers_apply_the_last_write_without_a_heartbeat() {
     let cluster = Cluster::of(3, 71, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -110,7 +110,7 @@ async fn followers_apply_the_last_write_without_a_heartbeat() {
 }
 
 /// The followers have committed all three entries when the leader writes its second one.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leader_that_crashes_behind_its_commit_index_starts_again() {
     let (mut cluster, doomed) = on_doomed_disks(74).await;
     let old = cluster.leader().await;
@@ -130,7 +130,7 @@ async fn leader_that_crashes_behind_its_commit_index_starts_again() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn follower_that_was_restored_from_an_image_gets_its_lost_entries() {
     let mut cluster = Cluster::of(3, 75, Limits::default()).await;
     let leader = cluster.leader().await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use testkit::eventually;
 
 use super::cluster::Cluster;
-use super::get;
+use super::{block_for, get};
 use crate::Limits;
 use crate::disk::{Disk, Step, Witness};
 
@@ -21,13 +21,13 @@ struct Slow(AtomicU64);
 impl Witness for Slow {
     fn before(&self, step: Step, _: &Path) -> io::Result<()> {
         if matches!(step, Step::SyncData) {
-            std::thread::sleep(Duration::from_millis(self.0.load(Ordering::Relaxed)));
+            block_for(Duration::from_millis(self.0.load(Ordering::Relaxed)));
         }
         Ok(())
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_stays_while_the_disks_of_all_others_take_longer_than_a_heartbeat() {
     let mut cluster = Cluster::of(3, 61, Limits::default()).await;
     let slow = Arc::new(Slow::default());
@@ -52,7 +52,7 @@ async fn a_leader_stays_while_the_disks_of_all_others_take_longer_than_a_heartbe
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_far_behind_catches_up_over_a_slow_line() {
     let mut cluster = Cluster::of(3, 62, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -73,7 +73,7 @@ async fn a_member_far_behind_catches_up_over_a_slow_line() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_is_added_over_a_slow_line() {
     let mut cluster = Cluster::of(1, 63, Limits::default()).await;
     for number in 0..20 {
@@ -88,7 +88,7 @@ async fn a_member_is_added_over_a_slow_line() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_added_is_sent_the_log_once() {
     let mut cluster = Cluster::of(1, 66, Limits::default()).await;
     let entries = 100;
@@ -108,7 +108,7 @@ async fn a_member_that_is_added_is_sent_the_log_once() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_full_batch_may_take_longer_than_a_lease() {
     let mut cluster = Cluster::of(3, 67, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -127,7 +127,7 @@ async fn a_full_batch_may_take_longer_than_a_lease() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_single_entry_may_take_longer_than_a_lease() {
     let mut cluster = Cluster::of(3, 68, Limits::default()).await;
     let leader = cluster.leader().await;
@@ -145,7 +145,7 @@ async fn a_single_entry_may_take_longer_than_a_lease() {
 }
 
 /// A vote takes longer to write than an entry, and a candidate first writes its own vote.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn members_with_slow_disks_elect_another_leader() {
     let slow = Arc::new(Slow::default());
     let disks = vec![Disk::seen_by(slow.clone()); 3];

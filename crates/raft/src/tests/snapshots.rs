@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use openraft::rt::WatchReceiver as _;
@@ -12,17 +12,19 @@ use swarm_proto::v1::snapshot_part::Part;
 use swarm_proto::v1::{SnapshotOffer, SnapshotPart, SnapshotPiece};
 use swarm_types::Change;
 use testkit::eventually;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::cluster::Cluster;
 use super::key_rotation::rotating;
-use super::{Crash, create, get, sealer, soon, until};
+use super::{Crash, block_for, create, get, sealer, soon, until};
 use crate::disk::{Disk, Step, Witness, parent};
 use crate::log::manifest::ManifestFile;
 use crate::records::{hex, put_snapshot, put_vote};
 use crate::rpc::Response;
 use crate::rpc::server::RaftService;
+use crate::time::now;
 use crate::types::{SnapshotMeta, Vote};
 use crate::{Lane, Limits, ProposeError, Raft, StopReason};
 
@@ -42,7 +44,7 @@ async fn fill(cluster: &Cluster, at: usize, round: usize, absent: u64) {
     let deadline = soon();
     let mut more = 0;
     while !cluster.rafts.iter().flatten().all(|raft| dropped(raft) > Some(absent)) {
-        assert!(Instant::now() < deadline, "the log is never dropped");
+        assert!(now() < deadline, "the log is never dropped");
         let name = format!("r{round}-more-{more}");
         cluster.put(at, &name, &[8; 1_000]).await;
         let Change::CreateConfig(config) = &create(&name, b"").changes[0] else { panic!() };
@@ -63,7 +65,7 @@ async fn assert_filled(cluster: &Cluster, at: usize, rounds: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_reaches_a_member_that_is_behind_and_an_empty_one() {
     let mut cluster = Cluster::of(2, 11, limits()).await;
     cluster.join(2).await;
@@ -87,7 +89,7 @@ async fn a_snapshot_reaches_a_member_that_is_behind_and_an_empty_one() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_crash_anywhere_while_a_snapshot_is_installed_loses_nothing() {
     let mut cluster = Cluster::of(3, 12, limits()).await;
     let leader = cluster.leader().await;
@@ -118,23 +120,15 @@ async fn a_crash_anywhere_while_a_snapshot_is_installed_loses_nothing() {
 }
 
 /// The compactor must not hold the snapshot lock while all new entries are uncommitted.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_with_a_long_uncommitted_log_accepts_a_snapshot() {
     let mut cluster = Cluster::of(3, 19, limits()).await;
-    let give_up = soon();
-    let old = loop {
-        assert!(Instant::now() < give_up, "no leader accepts the proposal");
-        let leader = cluster.leader().await;
-        cluster.isolate(&[leader]);
-        let deadline = Instant::now() + Duration::from_millis(500);
-        let lost = create("lost", &[9; 20_000]);
-        let proposed = cluster.raft(leader).propose(Lane::Control, lost, deadline).await;
-        // Its lease may have ended before the proposal.
-        if matches!(proposed, Err(ProposeError::Unknown { .. })) {
-            break leader;
-        }
-        cluster.net.heal();
-    };
+    let old = cluster.leader().await;
+    cluster.isolate(&[old]);
+    let deadline = now() + Duration::from_millis(500);
+    let lost =
+        cluster.raft(old).propose(Lane::Control, create("lost", &[9; 20_000]), deadline).await;
+    assert!(matches!(lost, Err(ProposeError::Unknown { .. })), "{lost:?}");
     let absent = cluster.raft(old).info().last;
     // `fill` would wait for this member too.
     let isolated = cluster.rafts[old].take();
@@ -149,23 +143,30 @@ async fn a_member_with_a_long_uncommitted_log_accepts_a_snapshot() {
 
 /// The sync of a snapshot takes longer than the election timeout.
 #[derive(Debug)]
-struct SlowSnapshots;
+struct SlowSnapshots(Handle);
+
+impl SlowSnapshots {
+    fn disk() -> Disk {
+        Disk::seen_by(Arc::new(Self(Handle::current())))
+    }
+}
 
 impl Witness for SlowSnapshots {
     fn before(&self, step: Step, path: &Path) -> io::Result<()> {
         if step == Step::SyncAll && parent(path).ends_with("snapshots") {
-            std::thread::sleep(Duration::from_secs(2));
+            let _clock = self.0.enter();
+            block_for(Duration::from_secs(2));
         }
         Ok(())
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_takes_a_snapshot_starts_no_election() {
     assert_catches_up_without_election(Duration::ZERO).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_first_writes_its_own_snapshot_starts_no_election() {
     assert_catches_up_without_election(Duration::from_secs(3)).await;
 }
@@ -182,17 +183,8 @@ async fn assert_catches_up_without_election(compaction: Duration) {
     fill(&cluster, leader, 0, absent).await;
     cluster.kill(other).await;
     let term = cluster.raft(leader).info().term;
-    let stood_still = Arc::new(AtomicBool::new(false));
-    let noted = stood_still.clone();
-    let watch = tokio::spawn(async move {
-        loop {
-            let began = Instant::now();
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            noted.fetch_or(began.elapsed() > Duration::from_millis(300), Ordering::Relaxed);
-        }
-    });
 
-    cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), behind).await;
+    cluster.start_on(SlowSnapshots::disk(), behind).await;
     let lock = cluster.raft(behind).snapshots().lock();
     let compactor = tokio::spawn(async move {
         let _lock = lock.await;
@@ -206,20 +198,17 @@ async fn assert_catches_up_without_election(compaction: Duration) {
     assert_eq!(raft.info().term, term, "it stood meanwhile");
     cluster.put(leader, "after", b"").await;
     compactor.await.unwrap();
-    watch.abort();
-    // If the whole machine paused, an election is correct.
-    let now = cluster.raft(leader).info().term;
-    assert!(now == term || stood_still.load(Ordering::Relaxed), "it stood afterwards");
+    assert_eq!(cluster.raft(leader).info().term, term, "it stood afterwards");
     cluster.end().await;
 }
 
 /// An arriving snapshot takes the same lock.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_key_rotation_writes_its_whole_snapshot_under_the_lock() {
     for is_cancelled in [false, true] {
         let mut cluster = Cluster::of(1, 21, Limits::default()).await;
         cluster.kill(0).await;
-        cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), 0).await;
+        cluster.start_on(SlowSnapshots::disk(), 0).await;
         cluster.put(0, "before", b"1").await;
         let raft = cluster.raft(0).clone();
         let rotation = tokio::spawn(async move { raft.reseal(&rotating()).await });
@@ -240,12 +229,12 @@ async fn a_key_rotation_writes_its_whole_snapshot_under_the_lock() {
 }
 
 /// openraft ignores the compactor's request during that snapshot, and does not report its end.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn compaction_continues_after_a_snapshot_of_the_same_entries() {
     let limits = Limits { snapshot_after: 10_000, ..limits() };
     let mut cluster = Cluster::of(1, 22, limits).await;
     cluster.kill(0).await;
-    cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), 0).await;
+    cluster.start_on(SlowSnapshots::disk(), 0).await;
     cluster.put(0, "before", b"1").await;
     let raft = cluster.raft(0);
     raft.reseal(&sealer()).await.unwrap();
@@ -281,7 +270,7 @@ impl Witness for FailsOnce {
 }
 
 /// The entries of the snapshot are dropped at that moment.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_in_the_manifest_survives_a_disk_error() {
     let limits = Limits { snapshot_after: 10_000, keep_log: 500, ..Limits::default() };
     let mut cluster = Cluster::of(3, 20, limits).await;
@@ -304,7 +293,7 @@ async fn a_snapshot_in_the_manifest_survives_a_disk_error() {
 }
 
 /// Otherwise a member that never answers would make the leader's log grow without limit.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_log_is_dropped_up_to_the_end_of_a_snapshot_that_is_being_sent() {
     let limits = Limits { snapshot_after: 4_000, keep_log: 10_000, ..Limits::default() };
     let cluster = Cluster::of(1, 19, limits).await;
@@ -327,7 +316,7 @@ async fn the_log_is_dropped_up_to_the_end_of_a_snapshot_that_is_being_sent() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_panic_during_a_transfer_does_not_block_snapshots() {
     let cluster = Cluster::of(1, 18, Limits::default()).await;
     let raft = cluster.raft(0);
@@ -341,7 +330,7 @@ async fn a_panic_during_a_transfer_does_not_block_snapshots() {
 }
 
 /// Each attempt is cut off before the end, so the next one must continue there.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_arrives_over_a_line_that_breaks_again_and_again() {
     let limits = Limits { snapshot_after: 2_000_000, keep_log: 0, ..Limits::default() };
     let mut cluster = Cluster::of(1, 15, limits).await;
@@ -367,7 +356,7 @@ async fn a_snapshot_arrives_over_a_line_that_breaks_again_and_again() {
 
 /// An unstable connection must not fill the disk: at most one partial snapshot stays, until the
 /// next snapshot or the next start.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn interrupted_transfers_leave_one_file() {
     let cluster = Cluster::of(1, 14, Limits::default()).await;
     let raft = cluster.raft(0);
@@ -402,20 +391,20 @@ async fn interrupted_transfers_leave_one_file() {
 
 /// Otherwise a member that is slower than the sender's timeout would get the same snapshot again
 /// and again.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_was_taken_already_is_not_taken_again() {
     let cluster = Cluster::of(2, 17, Limits::default()).await;
     let raft = cluster.raft(1 - cluster.leader().await);
-    let now = raft.0.raft.metrics().borrow_watched().clone();
-    let last_log_id = now.last_applied;
+    let seen = raft.0.raft.metrics().borrow_watched().clone();
+    let last_log_id = seen.last_applied;
     let meta = SnapshotMeta { last_log_id, snapshot_id: hex(&[3; 16]), ..SnapshotMeta::default() };
-    let part = raft.peers().part(raft.peers().me(), offer(now.vote, &meta));
+    let part = raft.peers().part(raft.peers().me(), offer(seen.vote, &meta));
 
     // The other parts never arrive.
     let parts = futures::stream::iter([Ok(part)]).chain(futures::stream::pending());
     let answered = RaftService::new(raft.clone()).receive(parts).await.unwrap();
 
-    assert_eq!(answered.response, Some(Response::Installed(put_vote(now.vote))));
+    assert_eq!(answered.response, Some(Response::Installed(put_vote(seen.vote))));
     cluster.end().await;
 }
 
@@ -439,7 +428,7 @@ async fn parts(raft: &Raft) -> Vec<Part> {
     parts
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn parts_of_two_snapshots_are_refused() {
     let mut cluster = Cluster::of(1, 15, limits()).await;
     let mut snapshots = Vec::new();
@@ -482,7 +471,7 @@ async fn parts_of_two_snapshots_are_refused() {
 }
 
 /// A purge without a snapshot is a bug. It must not delete entries.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_purge_without_a_snapshot_stops_the_store() {
     let cluster = Cluster::of(1, 13, Limits::default()).await;
     cluster.put(0, "kept", b"data").await;

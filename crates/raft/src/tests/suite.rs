@@ -36,7 +36,8 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_store_passes_openrafts_suite() {
+    testkit::clock::skip_idle_time();
     Suite::test_all(Builder).await.unwrap();
 }

@@ -60,8 +60,9 @@ async fn test_host(home: &std::path::Path, root: &RootCa, number: usize) -> Test
     TestHost { listener, addr, options: Options { dial, ..options }, credentials }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_managers_may_call_the_raft_service() {
+    testkit::clock::skip_idle_time();
     let home = tempfile::tempdir().unwrap();
     let root = RootCa::generate(Timestamp::now()).unwrap();
     let a = test_host(home.path(), &root, 0).await;
@@ -103,8 +104,9 @@ async fn only_managers_may_call_the_raft_service() {
 }
 
 /// Otherwise a manager that was removed could use an open stream without a new check.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_ends_a_stream_that_its_caller_keeps_open() {
+    testkit::clock::skip_idle_time();
     let home = tempfile::tempdir().unwrap();
     let root = RootCa::generate(Timestamp::now()).unwrap();
     let host = test_host(home.path(), &root, 0).await;
@@ -125,8 +127,9 @@ async fn a_member_ends_a_stream_that_its_caller_keeps_open() {
     raft.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_larger_than_any_message_arrives() {
+    testkit::clock::skip_idle_time();
     const EACH: usize = 100 << 10;
     const LIMIT: usize = 200 << 10;
     let home = tempfile::tempdir().unwrap();

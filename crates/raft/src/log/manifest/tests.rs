@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -63,10 +64,11 @@ fn a_torn_write_leaves_the_old_or_the_new_manifest() {
 #[test]
 fn a_flipped_bit_brings_no_old_manifest_back() {
     let (_dir, path, _, after) = two_updates();
+    let file = File::options().write(true).open(&path).unwrap();
     for at in 0..after.len() {
         let mut bytes = after.clone();
         bytes[at] ^= 1 << (at % 8);
-        fs::write(&path, bytes).unwrap();
+        file.write_all_at(&bytes, 0).unwrap();
         assert_eq!(open(&path).unwrap(), manifest(9), "byte {at}");
     }
 }

@@ -163,7 +163,7 @@ fn closing_waits_until_the_file_is_unlocked() {
     });
     assert!(closed.recv_timeout(Duration::from_millis(50)).is_err(), "closed too early");
     drop(holder);
-    closed.recv_timeout(Duration::from_secs(5)).unwrap();
+    closed.recv().unwrap();
 }
 
 /// A power failure may remove everything that sled has not synced.

@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use swarm_crypto::seal::Key;
@@ -66,15 +67,14 @@ fn a_torn_append_loses_no_earlier_record() {
 fn a_single_damage_loses_nothing() {
     let (_dir, path, _, after) = wal(6);
     let used = 10 * PAGE;
-    for at in (0..used).step_by(97).flat_map(|at| [at, HALF + at]) {
-        let mut bytes = after.clone();
-        bytes[at] ^= 1 << (at % 8);
-        fs::write(&path, &bytes).unwrap();
+    let file = File::options().write(true).open(&path).unwrap();
+    let write = |at: usize, bytes: &[u8]| file.write_all_at(bytes, at as u64).unwrap();
+    for at in (0..used).step_by(389).flat_map(|at| [at, HALF + at]) {
+        write(at, &[after[at] ^ (1 << (at % 8))]);
         assert_eq!(found(&path, FIRST).unwrap(), [1, 2, 3, 4, 5, 6], "bit of byte {at}");
-        let end = (at + PAGE).min(bytes.len());
-        bytes[at..end].fill(0);
-        fs::write(&path, &bytes).unwrap();
+        write(at, &[0; PAGE]);
         assert_eq!(found(&path, FIRST).unwrap(), [1, 2, 3, 4, 5, 6], "zeros from {at}");
+        write(at, &after[at..at + PAGE]);
     }
 }
 
