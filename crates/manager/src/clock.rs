@@ -3,11 +3,23 @@
 
 use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
-
 /// Time since the boot, including sleep.
+#[cfg(not(test))]
 pub(crate) fn boot_time() -> Duration {
+    use nix::time::{ClockId, clock_gettime};
+
     // Linux has CLOCK_BOOTTIME since version 2.6.39. On an error the clock stays at 0, and no node
     // is declared down.
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default()
+}
+
+/// Follows tokio's clock, which tests control.
+#[cfg(test)]
+pub(crate) fn boot_time() -> Duration {
+    use std::sync::LazyLock;
+
+    use tokio::time::Instant;
+
+    static BOOT: LazyLock<Instant> = LazyLock::new(|| Instant::now() - Duration::from_secs(3600));
+    BOOT.elapsed()
 }

@@ -344,12 +344,13 @@ async fn supervise(core: Arc<Core>, mut loops: JoinSet<()>, tell: watch::Sender<
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use tokio::time::Instant;
 
     use super::*;
 
     /// A core with a store of one member, in a temporary directory.
     async fn core() -> (tempfile::TempDir, Arc<Core>) {
+        testing::control_clock();
         let dir = tempfile::tempdir().unwrap();
         let mut ids = swarm_types::IdSource::seeded(1);
         let node = ids.draw();

@@ -77,7 +77,7 @@ mod tests {
     use crate::testing::many::Many;
 
     /// A removed manager that kept the authority's key runs at the address of another manager.
-    #[tokio::test(flavor = "multi_thread")]
+    #[tokio::test]
     async fn a_manager_calls_no_server_with_another_key_than_the_member_has() {
         let many = Many::of(2).await;
         let caller = &many.seats[0];

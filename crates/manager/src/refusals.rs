@@ -167,7 +167,7 @@ async fn refused(caller: &Caller) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn every_call_is_refused_to_all_whom_it_is_not_for_and_changes_nothing() {
     let mut many = Many::of(1).await;
     let callers = callers(&mut many).await;
@@ -183,7 +183,7 @@ async fn every_call_is_refused_to_all_whom_it_is_not_for_and_changes_nothing() {
 }
 
 /// A message of 16 MB takes over 1 GB when it is decoded.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn callers_are_judged_before_their_message_is_read() {
     let mut many = Many::of(1).await;
     let callers = callers(&mut many).await;
@@ -206,7 +206,7 @@ async fn callers_are_judged_before_their_message_is_read() {
 }
 
 /// Tests both the open connection and a new one.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_whose_certificate_expires_is_a_stranger_from_then_on() {
     let many = Many::of(1).await;
     let seat = many.leader().await;
@@ -229,7 +229,7 @@ async fn a_manager_whose_certificate_expires_is_a_stranger_from_then_on() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn messages_that_are_none_are_refused_by_every_call_and_change_nothing() {
     let many = Many::of(1).await;
     let seat = many.leader().await;
@@ -261,7 +261,7 @@ async fn messages_that_are_none_are_refused_by_every_call_and_change_nothing() {
 
 /// An isolated manager may not know the latest removals. It must still reject a manager whose
 /// demotion it knows.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_without_a_quorum_renews_nothing_and_serves_no_node() {
     let mut many = Many::of(2).await;
     let worker = many.node(NodeRole::Worker).await;

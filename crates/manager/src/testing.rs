@@ -2,6 +2,7 @@
 
 pub(crate) mod many;
 
+use std::cell::Cell;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -20,8 +21,20 @@ use swarm_types::{
 };
 use tempfile::TempDir;
 use testkit::objects;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::Core;
+
+/// Moves a single-threaded test to [`testkit::clock`], so that a slow machine misses no heartbeat or deadline.
+pub(crate) fn control_clock() {
+    // Each test has its own thread, and may make several clusters.
+    thread_local!(static IS_STARTED: Cell<bool> = const { Cell::new(false) });
+    let is_single_threaded = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
+    if is_single_threaded && !IS_STARTED.replace(true) {
+        tokio::time::pause();
+        testkit::clock::trail_real_time();
+    }
+}
 
 /// A store that leads, and the state that the servers share.
 pub(crate) struct World {
@@ -34,6 +47,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn new() -> Self {
+        control_clock();
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::seeded(1);
         let cluster = ids.draw();

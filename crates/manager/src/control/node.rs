@@ -1,6 +1,6 @@
 //! Nodes: get, list, update, remove.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swarm_proto::{field, v1};
 use swarm_raft::ProposeError;
@@ -11,7 +11,7 @@ use swarm_types::{
     Change, Expect, Expected, IdSource, Node, NodeId, ObjectId, Refusal, RequestId, Timestamp,
     defaults,
 };
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 use super::disruption::Drain;
@@ -191,7 +191,7 @@ impl Control {
         let transferred = self
             .core
             .raft
-            .transfer_leadership(id, Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT)
+            .transfer_leadership(id, (Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT).into_std())
             .await;
         transferred.map_err(|error| self.core.with_hostnames(&errors::not_changed(&error)))?;
         Ok(v1::TransferLeadershipResponse {})
@@ -209,7 +209,7 @@ impl Control {
                 return Ok(snapshot);
             }
             // If the watch has ended, the next read returns the reason.
-            let _ = timeout_at(deadline.into(), watch.next()).await;
+            let _ = timeout_at(deadline, watch.next()).await;
         }
     }
 

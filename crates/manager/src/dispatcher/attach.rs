@@ -4,7 +4,7 @@
 //! other task. Its node ends the task with a report, and the planner deletes it then.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swarm_proto::{field, v1};
 use swarm_raft::Lane;
@@ -17,7 +17,7 @@ use swarm_types::{
     Change, ClusterTime, CreateTask, Group, IdSource, Network, NewTemplate, NodeId, Reason, Task,
     TaskId, TaskState,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::{Dispatcher, check_epoch};
@@ -93,7 +93,7 @@ impl Dispatcher {
         let group =
             Group { request: IdSource::system().draw(), expect: Vec::new(), changes: vec![change] };
         let deadline = Instant::now() + DEADLINE;
-        let proposed = self.core.raft.propose(Lane::Control, group, deadline).await;
+        let proposed = self.core.raft.propose(Lane::Control, group, deadline.into_std()).await;
         proposed.map(drop).map_err(|error| errors::not_proposed(&error))
     }
 }

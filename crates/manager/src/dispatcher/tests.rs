@@ -1,7 +1,7 @@
 //! Tests sessions on several managers, over real ports.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
@@ -9,7 +9,7 @@ use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{Change, NodeId, StopNotice, TaskId, TaskState};
 use testkit::eventually;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
@@ -19,10 +19,10 @@ use crate::testing::many::{Many, Seat, code, patiently};
 use crate::testing::{create, spec};
 
 /// Heartbeat interval in tests where nodes are declared down. The nodes send heartbeats more often.
-const PERIOD: Duration = Duration::from_millis(1200);
+const PERIOD: Duration = Duration::from_millis(500);
 const GRACE: Duration = PERIOD.saturating_mul(MISSED_HEARTBEATS);
 /// Longer than the time after which a node without heartbeats is declared down.
-const LONG: Duration = GRACE.saturating_add(Duration::from_millis(1500));
+const LONG: Duration = GRACE.saturating_add(Duration::from_secs(1));
 const BEAT: Duration = Duration::from_millis(200);
 const SOON: Duration = Duration::from_secs(20);
 
@@ -148,7 +148,7 @@ async fn live(session: &mut Session, seat: &Seat, node: NodeId, time: Duration) 
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_node_of_a_follower_is_reported_also_to_the_next_leader_and_is_down_when_silent() {
     let (mut many, worker) = world().await;
     set_heartbeat_period(&mut many, PERIOD).await;
@@ -173,7 +173,7 @@ async fn a_node_of_a_follower_is_reported_also_to_the_next_leader_and_is_down_wh
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     let (mut many, worker) = world().await;
     let leader = many.leader().await.node;
@@ -184,7 +184,8 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     let carried = || seat.manager.core.sessions.session(&worker);
     eventually("its manager drops it", || carried().is_none()).await;
 
-    let began = Instant::now();
+    // This grace period is measured on the wall clock.
+    let began = std::time::Instant::now();
     let notice = field::put_word(StopNotice::Daemon);
     let request = v1::AnnounceStopRequest { session_id: id, epoch: 1, notice };
     let announced = patiently(|| {
@@ -198,7 +199,7 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     // This node sends no heartbeats. With a short period from the start, it could be declared down
     // before its announcement.
     let mut spec = many.seats[0].snapshot().cluster().unwrap().spec.clone();
-    spec.heartbeat_period = PERIOD / 4;
+    spec.heartbeat_period = PERIOD / 10;
     spec.node_stop_grace = GRACE;
     many.change(Change::UpdateCluster(Box::new(spec))).await;
     let seat = many.of_node(leader);
@@ -207,7 +208,7 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn moved_node_is_accepted_only_by_its_new_manager() {
     let (many, worker) = world().await;
     let a = &many.seats[1];
@@ -225,7 +226,7 @@ async fn moved_node_is_accepted_only_by_its_new_manager() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_node_that_opens_session_after_session_is_sent_away_and_changes_nothing() {
     let (mut many, worker) = world().await;
     let other = many.node(NodeRole::Worker).await;
@@ -255,7 +256,7 @@ async fn a_node_that_opens_session_after_session_is_sent_away_and_changes_nothin
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn work_comes_from_a_follower_and_only_its_own_node_reports_on_it() {
     let (mut many, worker) = world().await;
     let other = many.node(NodeRole::Worker).await;
@@ -289,7 +290,7 @@ async fn work_comes_from_a_follower_and_only_its_own_node_reports_on_it() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_that_is_behind_or_of_another_epoch_gives_no_orders() {
     let (many, worker) = world().await;
     let follower = many.follower().await;
@@ -306,7 +307,7 @@ async fn a_manager_that_is_behind_or_of_another_epoch_gives_no_orders() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_without_a_quorum_sends_its_nodes_away() {
     let (mut many, worker) = world().await;
     let follower = many.follower().await.node;
@@ -329,7 +330,7 @@ async fn a_manager_without_a_quorum_sends_its_nodes_away() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_without_a_quorum_ends_the_session_of_its_own_node() {
     let (mut many, _) = world().await;
     set_heartbeat_period(&mut many, Duration::from_secs(300)).await;
@@ -346,7 +347,7 @@ async fn a_manager_without_a_quorum_ends_the_session_of_its_own_node() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn sessions_receive_settings_and_node_role() {
     let (mut many, worker) = world().await;
     let mut session = Session::open(&many, many.follower().await, worker).await;
@@ -361,7 +362,7 @@ async fn sessions_receive_settings_and_node_role() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn sessions_receive_new_manager() {
     let (mut many, worker) = world().await;
     let follower = many.follower().await.node;
@@ -378,7 +379,7 @@ async fn sessions_receive_new_manager() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_hostile_worker_does_not_get_the_host_name_of_another() {
     let (mut many, worker) = world().await;
     let hostile = many.node(NodeRole::Worker).await;

@@ -282,6 +282,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_leader_fills_slots_and_ends_with_its_store() {
+        crate::testing::control_clock();
         let dir = tempfile::tempdir().unwrap();
         let key = KeyFile::load_or_create(&dir.path().join("key")).unwrap();
         let node = IdSource::system().draw();

@@ -10,7 +10,7 @@ use super::*;
 use crate::testing::many::{Many, Seat, code};
 use crate::testing::{World, certificate, credentials, key};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn managers_that_join_are_members_and_know_each_other() {
     let many = Many::of(3).await;
 
@@ -47,7 +47,7 @@ async fn refusals(seat: &Seat, credentials: &Credentials) -> [Code; 4] {
     ]
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn only_managers_of_the_cluster_are_accepted_and_other_callers_change_nothing() {
     let mut many = Many::of(2).await;
     let worker = many.node(NodeRole::Worker).await;
@@ -73,7 +73,7 @@ async fn only_managers_of_the_cluster_are_accepted_and_other_callers_change_noth
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn invalid_request_is_refused_with_its_code() {
     let many = Many::of(2).await;
     let leader = many.leader().await;
@@ -119,7 +119,7 @@ async fn invalid_request_is_refused_with_its_code() {
 }
 
 /// A wrong address must not add a member: a cluster of two would wait for a third that never votes.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_newcomer_at_a_wrong_address_changes_no_membership() {
     let mut many = Many::of(2).await;
     let node = many.node(NodeRole::Manager).await;
@@ -139,7 +139,7 @@ async fn a_newcomer_at_a_wrong_address_changes_no_membership() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn follower_is_fit_only_while_it_has_a_leader() {
     let mut many = Many::of(3).await;
     let follower = many.follower().await.node;
@@ -160,7 +160,7 @@ async fn follower_is_fit_only_while_it_has_a_leader() {
 }
 
 /// The leader checks every call with the certificate of its connection.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_follower_goes_on_when_the_certificate_that_it_joined_with_has_expired() {
     let mut many = Many::of(1).await;
     let node = many.node(NodeRole::Manager).await;
@@ -180,12 +180,12 @@ async fn a_follower_goes_on_when_the_certificate_that_it_joined_with_has_expired
     };
     // The follower has no connections until it is a member. If its certificate expires before that,
     // it gets the next one.
-    let mut until = shows_for(8);
+    let mut until = shows_for(4);
     let mut tries = 1;
     let member = Member { node, addr: seat.addr() };
     while let Err(error) = leader.raft.add(seat.raft.info().member, member.clone(), soon()).await {
         assert!(tries < 5, "{error}");
-        until = shows_for(8);
+        until = shows_for(4);
         tries += 1;
     }
     // On a slow machine the certificate may expire before that. The rest of the test is valid in

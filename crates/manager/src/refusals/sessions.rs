@@ -60,7 +60,7 @@ async fn reports(channel: &Channel, id: &[u8], count: usize) -> Code {
     code(DispatcherClient::new(channel.clone()).update_task_status(report)).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_session_is_served_to_its_own_node_while_it_is_the_newest_and_in_its_epoch() {
     let mut many = Many::of(1).await;
     let node = many.node(NodeRole::Worker).await;

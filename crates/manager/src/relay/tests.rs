@@ -1,7 +1,5 @@
 //! Tests calls to a node's `Tasks` through every manager, over real ports. The node is a fake.
 
-use std::time::Instant;
-
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_proto::v1::relay_client::RelayClient;
 use swarm_proto::v1::tasks_client::TasksClient;
@@ -343,7 +341,7 @@ async fn serve(channel: Channel, session_id: Vec<u8>, fake: Fake) {
     });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn every_manager_reaches_a_node_and_a_dropped_call_ends_there() {
     let mut world = World::new().await;
 
@@ -358,7 +356,7 @@ async fn every_manager_reaches_a_node_and_a_dropped_call_ends_there() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn calls_end_with_the_session() {
     let world = World::new().await;
     let mut endless = Vec::new();
@@ -379,7 +377,7 @@ async fn calls_end_with_the_session() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_session_has_a_bounded_number_of_connections() {
     let world = World::new().await;
     let connect = || connect(world.channel.clone(), world.session_id.clone());
@@ -406,7 +404,7 @@ async fn a_session_has_a_bounded_number_of_connections() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_slow_reader_holds_the_node_up_and_misses_nothing() {
     let mut world = World::new().await;
     for seat in [0, 2] {
@@ -426,7 +424,7 @@ async fn a_slow_reader_holds_the_node_up_and_misses_nothing() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn stalled_readers_do_not_block_other_calls() {
     let mut world = World::new().await;
     let mut slow = Vec::new();
@@ -443,7 +441,7 @@ async fn stalled_readers_do_not_block_other_calls() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_that_is_demoted_is_cut_off() {
     let mut world = World::new().await;
     let manager = world.many.node(NodeRole::Manager).await;
@@ -478,14 +476,14 @@ async fn a_manager_that_is_demoted_is_cut_off() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn silent_node_is_named_in_time_but_a_volume_removal_may_take_longer() {
     let mut world = World::new().await;
     let mut remover = world.client(&world.many.seats[0]);
     let request = world.request(v1::RemoveNodeVolumeRequest::default());
     let removal = tokio::spawn(async move { remover.remove_volume(request).await });
     world.called_by(1).await;
-    let began = Instant::now();
+    let began = tokio::time::Instant::now();
 
     let mut client = world.client(&world.many.seats[0]);
     let silent = client.logs(world.request(v1::LogsRequest::default())).await.unwrap_err();
@@ -498,7 +496,7 @@ async fn silent_node_is_named_in_time_but_a_volume_removal_may_take_longer() {
     world.many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn workers_may_not_call_nodes() {
     let world = World::new().await;
     let worker = world.many.credentials(world.worker, NodeRole::Worker);

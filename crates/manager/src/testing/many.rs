@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{empty_cluster, key, manager};
+use super::{control_clock, empty_cluster, key, manager};
 use crate::control::Control;
 use crate::{Manager, manager_channel};
 
@@ -73,6 +73,7 @@ pub(crate) struct Many {
 
 impl Many {
     pub(crate) async fn of(count: usize) -> Self {
+        control_clock();
         let home = tempfile::tempdir().unwrap();
         let mut ids = IdSource::seeded(1);
         let cluster = ids.draw();

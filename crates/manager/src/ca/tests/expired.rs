@@ -57,7 +57,7 @@ async fn renew_with(
     ca.renew_expired(request).await.map(tonic::Response::into_inner)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn it_gets_the_next_one_with_the_role_it_has_now_and_is_let_in_with_that() {
     let mut many = Many::of(1).await;
     let old = worker(&mut many, ago(29 * DAY)).await;
@@ -86,7 +86,7 @@ async fn it_gets_the_next_one_with_the_role_it_has_now_and_is_let_in_with_that()
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn renewal_with_foreign_or_stale_certificate_is_refused() {
     let mut many = Many::of(1).await;
     let too_old = worker(&mut many, ago(31 * DAY)).await;
@@ -130,7 +130,7 @@ async fn renewal_with_foreign_or_stale_certificate_is_refused() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_request_without_a_word_of_its_connection_is_refused() {
     let mut many = Many::of(1).await;
     let node = worker(&mut many, ago(DAY)).await;
@@ -156,7 +156,7 @@ async fn a_request_without_a_word_of_its_connection_is_refused() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn token_and_old_key_renew_a_long_expired_certificate_with_the_role_of_the_node() {
     let mut many = Many::of(1).await;
     let old = worker(&mut many, ago(400 * DAY)).await;
@@ -175,7 +175,7 @@ async fn token_and_old_key_renew_a_long_expired_certificate_with_the_role_of_the
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn renewal_with_a_token_needs_a_valid_token_and_the_key_of_a_present_node() {
     let mut many = Many::of(1).await;
     let good = worker(&mut many, ago(40 * DAY)).await;

@@ -33,7 +33,7 @@ async fn settled(seat: &Seat, node: NodeId, role: NodeRole, members: usize) {
     eventually("the role is set and the members are known", holds).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_leader_is_demoted_through_a_follower_and_the_next_one_ends_it() {
     let many = Many::of(3).await;
     let leader = many.leader().await.node;
@@ -50,7 +50,7 @@ async fn the_leader_is_demoted_through_a_follower_and_the_next_one_ends_it() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_worker_is_promoted_joins_and_is_demoted_again() {
     let mut many = Many::of(1).await;
     let node = many.node(NodeRole::Worker).await;
@@ -72,7 +72,7 @@ async fn a_worker_is_promoted_joins_and_is_demoted_again() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn of_two_managers_that_demote_each_other_one_stays() {
     let many = Many::of(2).await;
     many.follower().await;
@@ -91,7 +91,7 @@ async fn of_two_managers_that_demote_each_other_one_stays() {
     many.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_manager_that_is_needed_stays_and_the_one_that_is_down_may_go() {
     let mut many = Many::of(3).await;
     let leader = many.leader().await.node;
