@@ -45,6 +45,7 @@ impl Agent {
     }
 
     fn start_at(dir: TempDir, managers: Vec<String>) -> Self {
+        testkit::clock::skip_idle_time();
         let description: Arc<Mutex<NodeDescription>> = Arc::default();
         let described = Arc::clone(&description);
         let (store, stored) = Store::in_test(dir.path());
@@ -133,7 +134,7 @@ fn plain(slot: u64) -> Task {
     task(slot, |_| {})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn assignments_are_carried_out_and_reported() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -152,7 +153,7 @@ async fn assignments_are_carried_out_and_reported() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn task_starts_beside_an_unreadable_item_of_70_mib() {
     let web = plain(1);
     let api = plain(2);
@@ -169,7 +170,7 @@ async fn task_starts_beside_an_unreadable_item_of_70_mib() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stop_notice_names_host_or_daemon() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -189,7 +190,7 @@ async fn stop_notice_names_host_or_daemon() {
     assert_eq!(agent.fake.count("stop", &web), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_ends_its_tasks_first() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -202,7 +203,7 @@ async fn a_node_that_leaves_ends_its_tasks_first() {
     assert_eq!((fake.count("stop", &web), fake.count("remove", &web)), (1, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_removed_ends_its_tasks_and_asks_no_more() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -220,7 +221,7 @@ async fn a_node_that_was_removed_ends_its_tasks_and_asks_no_more() {
 }
 
 /// The tasks keep their grace period, but the caller of `leave` does not wait for its end.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_removed_node_that_leaves_while_its_tasks_end_leaves_none_behind() {
     let web = task(1, |task| {
         if let TaskRuntime::Container(container) = &mut task.runtime {
@@ -241,7 +242,7 @@ async fn a_removed_node_that_leaves_while_its_tasks_end_leaves_none_behind() {
     agent.leave().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lost_session_reopens_and_resends_statuses() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -259,7 +260,7 @@ async fn lost_session_reopens_and_resends_statuses() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_gap_reopens_the_assignments_and_not_the_session() {
     let web = plain(1);
     let late = plain(2);
@@ -278,7 +279,7 @@ async fn a_gap_reopens_the_assignments_and_not_the_session() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_superseded_session_is_replaced_by_another() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -291,7 +292,7 @@ async fn a_superseded_session_is_replaced_by_another() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_report_is_repeated_until_it_is_committed() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -304,7 +305,7 @@ async fn a_report_is_repeated_until_it_is_committed() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn move_request_switches_manager() {
     let web = plain(1);
     let first = Manager::start(&[&web]).await;
@@ -322,7 +323,7 @@ async fn move_request_switches_manager() {
 }
 
 /// A second wait for the same manager would be too long: the managers would declare the node down.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_manager_that_falls_silent_is_left_for_another_at_once() {
     let web = plain(1);
     let first = Manager::start(&[&web]).await;
@@ -338,7 +339,7 @@ async fn a_manager_that_falls_silent_is_left_for_another_at_once() {
 }
 
 /// The managers declare a node down after six seconds.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn managers_that_are_not_reached_keep_no_other_waiting() {
     let web = plain(1);
     let there = Manager::start(&[&web]).await;
@@ -355,7 +356,7 @@ async fn managers_that_are_not_reached_keep_no_other_waiting() {
 
 /// With such short heartbeats, the managers would declare the node down during one pause of
 /// seconds.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn short_heartbeat_period_retries_often() {
     let manager = Manager::start(&[]).await;
     let agent = Agent::start(&[&manager]);
@@ -367,7 +368,7 @@ async fn short_heartbeat_period_retries_often() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_manager_serves_when_a_fast_one_is_not_fit() {
     let web = plain(1);
     let slow = Manager::start(&[&web]).await;
@@ -381,7 +382,7 @@ async fn a_slow_manager_serves_when_a_fast_one_is_not_fit() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refused_connection_is_reported() {
     let agent = Agent::start_at(tempfile::tempdir().unwrap(), vec!["127.0.0.1:1".to_owned()]);
 
@@ -395,7 +396,7 @@ async fn refused_connection_is_reported() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn session_publishes_manager_list() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::in_test(dir.path());
@@ -409,7 +410,7 @@ async fn session_publishes_manager_list() {
     assert_eq!(state.borrow().managers(), ["next:1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn orders_of_a_manager_that_lags_are_not_obeyed() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -427,7 +428,7 @@ async fn orders_of_a_manager_that_lags_are_not_obeyed() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tasks_go_on_without_any_fit_manager() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
@@ -444,7 +445,7 @@ async fn tasks_go_on_without_any_fit_manager() {
     agent.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restarted_agent_reports_applied_epoch_and_rejects_older_assignments() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;

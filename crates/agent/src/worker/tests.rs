@@ -109,7 +109,7 @@ fn plain(slot: u64) -> Task {
     task(slot, |_| {})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn assigned_task_runs_and_reports_exit() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
@@ -159,7 +159,7 @@ async fn a_task_that_needs_a_client_lives_as_long_as_it() {
     assert_eq!(bench.fake.get(&served), Some(Container::Ended(143)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_task_is_held_ready_until_it_may_run() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
@@ -172,7 +172,7 @@ async fn a_task_is_held_ready_until_it_may_run() {
     bench.reached(&task, TaskState::Running).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shut_down_task_keeps_container_until_removed() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
@@ -205,7 +205,7 @@ async fn an_absent_containerd_does_not_shorten_the_drain() {
     assert!(began.elapsed() >= drain, "{:?}", began.elapsed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_task_without_image_is_rejected_with_the_reason() {
     let mut bench = Bench::new(World { no_image: true, ..World::default() });
     let task = plain(1);
@@ -250,7 +250,7 @@ async fn a_refusal_to_wait_ends_no_task() {
     assert_eq!(bench.reached(&task, TaskState::Complete).await.state, TaskState::Complete);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn containers_of_an_earlier_agent_are_adopted() {
     let mut bench = Bench::new(World::default());
     let runs = plain(1);
@@ -271,7 +271,7 @@ async fn containers_of_an_earlier_agent_are_adopted() {
     assert_eq!(bench.fake.get(&runs), Some(Container::Running));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_running_task_without_container_is_interrupted() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
@@ -283,7 +283,7 @@ async fn a_running_task_without_container_is_interrupted() {
     assert!(lost.interruption.is_some() && lost.error().contains("gone"), "{}", lost.error());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn complete_assignment_stops_unlisted_tasks() {
     let mut bench = Bench::new(World::default());
     let stored = plain(1);
@@ -301,7 +301,7 @@ async fn complete_assignment_stops_unlisted_tasks() {
     assert_eq!(bench.fake.get(&stored), Some(Container::Running));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn task_terminal_on_managers_is_stopped() {
     let mut bench = Bench::new(World::default());
     let known = plain(1);
@@ -386,7 +386,7 @@ async fn leave_kills_tasks_whose_grace_exceeds_deadline() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stopping_the_worker_leaves_containers_alone() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
@@ -399,7 +399,7 @@ async fn stopping_the_worker_leaves_containers_alone() {
     assert_eq!(bench.fake.0.receiver_count(), 0, "no runner waits any more");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unreadable_task_is_rejected_unless_it_runs() {
     let mut bench = Bench::new(World::default());
     let runs = plain(1);

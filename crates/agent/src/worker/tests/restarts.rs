@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fresh_agent_goes_on_before_any_manager_answers() {
     let mut bench = Bench::new(World::default());
     let runs = plain(1);
@@ -22,7 +22,7 @@ async fn a_fresh_agent_goes_on_before_any_manager_answers() {
     bench.reached(&runs, TaskState::Complete).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn exit_is_reported_once_across_restarts() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
@@ -149,7 +149,7 @@ async fn task_unknown_to_forced_new_cluster_is_stopped_and_retained_for_a_day() 
     assert_eq!(bench.worker.runners.len(), 1, "then it is forgotten");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn retired_task_is_listed_as_exited_on_its_node() {
     let mut bench = Bench::new(World::default());
     let lost = plain(1);
@@ -184,7 +184,7 @@ async fn a_node_that_leaves_keeps_nothing_for_a_cluster_founded_anew() {
     assert_eq!(bench.worker.runners.len(), 0, "also in the store");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reassigned_ended_task_reports_its_exit() {
     let mut bench = Bench::new(World::default());
     let task = plain(1);
