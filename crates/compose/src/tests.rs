@@ -165,10 +165,11 @@ fn floods_are_refused() {
         ("deep blocks", "- ".repeat(200_000)),
     ];
     for (name, flood) in floods {
-        let started = std::time::Instant::now();
+        let before = testkit::clock::thread_time();
         assert!(read(&flood).is_err(), "{name}");
+        let took = testkit::clock::thread_time() - before;
         // Ten times as slow as an optimized program.
-        assert!(started.elapsed().as_secs() < 10, "{name}: {:?}", started.elapsed());
+        assert!(took.as_secs() < 10, "{name}: {took:?}");
     }
 }
 

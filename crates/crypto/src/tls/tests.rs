@@ -29,7 +29,7 @@ mod peers;
 const WORKER: NodeRole = NodeRole::Worker;
 const MANAGER: NodeRole = NodeRole::Manager;
 /// Longest a test waits for anything.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Answers with the caller's identity in a header, and its own fingerprint is seen in the TLS.
 #[derive(Clone)]

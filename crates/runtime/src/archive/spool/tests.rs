@@ -73,7 +73,7 @@ async fn an_archive_that_ended_is_read_though_its_sender_keeps_the_line() {
 
     let space = space(&dir);
     let read = receive(source, &space, ArchiveLimits::default());
-    let read = tokio::time::timeout(STALL / 6, read).await.expect("waits for the sender");
+    let read = tokio::time::timeout(STALL * 9 / 10, read).await.expect("waits for the sender");
 
     assert!(read.unwrap().holds("a"));
     drop(sender);

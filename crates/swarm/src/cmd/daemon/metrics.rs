@@ -150,8 +150,9 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn silent_connections_do_not_delay_a_request() {
+        testkit::clock::trail_real_time();
         let metrics = Metrics::bind(([127, 0, 0, 1], 0).into(), Path::new("/nonexistent"));
         let metrics = metrics.await.unwrap();
         let address = metrics.listener.local_addr().unwrap();

@@ -15,8 +15,9 @@ use crate::diff;
 use crate::http::{Request, TIMEOUT};
 use crate::mask::Mask;
 
-/// How long a shell may run. Ansible needs 20 s on a busy machine.
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Only ends a shell that hangs. A script that starts the builder and builds twice takes over a
+/// minute on a busy machine.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
 static VARIABLE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"@\{([A-Za-z0-9.]+)(?::([0-9]+))?\}").unwrap());
