@@ -32,7 +32,8 @@ says how to run these.
 - Unlike in Docker, a task of a stack resolves the short names and aliases of another stack's service only if that service
   has the label `swarm.dns.shared=true`. The full name, `STACK_SERVICE`, always works.
 - `docker run` works on every node, in a cluster or not. These containers belong to their node: it restarts them by
-  their policy, also after a restart of the daemon or the host. `docker compose` 2.26 works with them.
+  their policy, also after a restart of the daemon or the host. `docker compose` 2.26 works with them, and so only on one node;
+  `swarm up` deploys a compose file to the cluster.
   [Networks](../guides/networks.md#networks-of-one-node) says what their networks do.
 - `docker build`, `docker buildx` and `docker compose build` use the [BuildKit of the node](../guides/builds.md).
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
