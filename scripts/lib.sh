@@ -209,7 +209,7 @@ need_actionlint() {
 
 # need_linters: for the scripts in shell and Python.
 need_linters() {
-    need_packages git shellcheck
+    need_packages git jq shellcheck
     need_pypi ruff ruff ruff==0.17.8
 }
 
@@ -270,8 +270,8 @@ need_mutants() {
 # build_programs [--tests]: always of the whole workspace, as the tests are: with other packages
 # dependencies have other features, and are compiled again.
 # shellcheck disable=SC2120 # the argument is optional
-build_programs() { cargo build --quiet --workspace --lib --bins --examples "$@"; }
+build_programs() { cargo build --workspace --lib --bins --examples "$@"; }
 
 # build_swarm: the quickest build of the programs. With one small test, dependencies get the features that all tests use,
 # so `scripts/test` reuses them.
-build_swarm() { cargo build --quiet --workspace --bin swarm --bin swarm-log-writer --bin mkimage --test layout; }
+build_swarm() { cargo build --workspace --bin swarm --bin swarm-log-writer --bin mkimage --test layout; }

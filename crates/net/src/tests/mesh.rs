@@ -391,25 +391,29 @@ fn the_mesh_leaves_the_ports_of_managers_and_of_vxlan_alone() {
     assert_eq!(at_a(2377).unwrap(), "manager");
 }
 
-#[test]
-#[ignore = "needs root"]
-fn ten_thousand_ports_are_published_within_seconds() {
-    let mut site = Site::new();
-    let numbers: Vec<u16> = (10_000..20_000).step_by(2).collect();
-    site.add(ONE, "one", &numbers);
-    site.mesh.endpoints.get_mut(&ONE).unwrap().serving = true;
-    let mesh = seen_from(&site.mesh, &site.a);
-    site.a.apply(&[&mesh]).unwrap();
-    let one = site.a.attach("one", &[(&mesh, ONE)]);
-    serve(Some(&one.netns), Tcp, 80);
+mod long {
+    use super::*;
 
-    site.a.apply(&[]).unwrap();
-    let begun = Instant::now();
-    site.a.apply(&[&mesh]).unwrap();
-    let took = begun.elapsed();
+    #[test]
+    #[ignore = "needs root"]
+    fn ten_thousand_ports_are_published_within_seconds() {
+        let mut site = Site::new();
+        let numbers: Vec<u16> = (10_000..20_000).step_by(2).collect();
+        site.add(ONE, "one", &numbers);
+        site.mesh.endpoints.get_mut(&ONE).unwrap().serving = true;
+        let mesh = seen_from(&site.mesh, &site.a);
+        site.a.apply(&[&mesh]).unwrap();
+        let one = site.a.attach("one", &[(&mesh, ONE)]);
+        serve(Some(&one.netns), Tcp, 80);
 
-    let answer = ask(Some(&site.client), Tcp, (site.a.address, 19_998).into());
-    assert_eq!(answer.unwrap(), CLIENT.to_string());
-    eprintln!("ports_published {took:?}");
-    assert!(took < Duration::from_secs(10), "{took:?}");
+        site.a.apply(&[]).unwrap();
+        let begun = Instant::now();
+        site.a.apply(&[&mesh]).unwrap();
+        let took = begun.elapsed();
+
+        let answer = ask(Some(&site.client), Tcp, (site.a.address, 19_998).into());
+        assert_eq!(answer.unwrap(), CLIENT.to_string());
+        eprintln!("ports_published {took:?}");
+        assert!(took < Duration::from_secs(10), "{took:?}");
+    }
 }

@@ -433,38 +433,44 @@ impl Harm {
     }
 }
 
-/// Damaged archives are refused and leave nothing behind, or their images can be removed
-/// completely.
-#[test]
-#[ignore = "needs root"]
-fn harmed_archives_leave_nothing_behind() {
-    let tokio = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    let world = tokio.block_on(World::empty());
-    let before = world.holdings();
-    let mut tree = mkimage::Tree::skeleton();
-    tree.add_file("srv/data", 0o644, vec![7; 3000]);
-    let image =
-        mkimage::Image::build("web:1", &Config::default(), vec![tree], Layers::Gzip).unwrap();
-    let whole = [Format::Oci, Format::DockerArchive].map(|it| image.members(it).unwrap());
-    let config = proptest::test_runner::Config { cases: 64, ..Default::default() };
-    let mut runner = proptest::test_runner::TestRunner::new(config);
+mod long {
+    use super::*;
 
-    let tried = runner.run(&(0..2_usize, harm()), |(format, harm)| {
-        let bytes = harm.done_to(whole[format].clone());
-        let loaded = tokio.block_on(world.load(&bytes));
-        match loaded {
-            Ok(images) => {
-                for image in images {
-                    tokio.block_on(world.runtime.remove_image(&image.name, Spare::Used)).unwrap();
+    /// Damaged archives are refused and leave nothing behind, or their images can be removed
+    /// completely.
+    #[test]
+    #[ignore = "needs root"]
+    fn harmed_archives_leave_nothing_behind() {
+        let tokio = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+        let world = tokio.block_on(World::empty());
+        let before = world.holdings();
+        let mut tree = mkimage::Tree::skeleton();
+        tree.add_file("srv/data", 0o644, vec![7; 3000]);
+        let image =
+            mkimage::Image::build("web:1", &Config::default(), vec![tree], Layers::Gzip).unwrap();
+        let whole = [Format::Oci, Format::DockerArchive].map(|it| image.members(it).unwrap());
+        let config = proptest::test_runner::Config { cases: 64, ..Default::default() };
+        let mut runner = proptest::test_runner::TestRunner::new(config);
+
+        let tried = runner.run(&(0..2_usize, harm()), |(format, harm)| {
+            let bytes = harm.done_to(whole[format].clone());
+            let loaded = tokio.block_on(world.load(&bytes));
+            match loaded {
+                Ok(images) => {
+                    for image in images {
+                        tokio
+                            .block_on(world.runtime.remove_image(&image.name, Spare::Used))
+                            .unwrap();
+                    }
                 }
+                Err(Error::BadArchive(_) | Error::Containerd { call: "unpack layer", .. }) => {}
+                Err(other) => return Err(TestCaseError::fail(format!("{other:?}"))),
             }
-            Err(Error::BadArchive(_) | Error::Containerd { call: "unpack layer", .. }) => {}
-            Err(other) => return Err(TestCaseError::fail(format!("{other:?}"))),
-        }
-        prop_assert_eq!(world.holdings(), before.clone());
-        prop_assert_eq!(world.spooled(), 0);
-        Ok(())
-    });
+            prop_assert_eq!(world.holdings(), before.clone());
+            prop_assert_eq!(world.spooled(), 0);
+            Ok(())
+        });
 
-    tried.unwrap();
+        tried.unwrap();
+    }
 }

@@ -404,33 +404,39 @@ async fn start_seaweedfs(folder: PathBuf) -> (tokio::process::Child, u16) {
     (child, port)
 }
 
-#[tokio::test]
-#[ignore = "needs `weed` of SeaweedFS on PATH: scripts/test s3"]
-async fn s3_server_round_trip_succeeds_and_wrong_key_fails() {
-    let mut fixture = Fixture::new();
-    let (mut server, port) = start_seaweedfs(new_folder(fixture.folders.root.path(), "s3")).await;
-    let root = |key: &str| {
-        let secret =
-            format!("RESTIC_PASSWORD=p4ss\nAWS_ACCESS_KEY_ID=swarm\nAWS_SECRET_ACCESS_KEY={key}");
-        Root::parse(&format!("s3:http://localhost:{port}/backups"), secret.as_bytes())
-            .unwrap()
-            .writing_as("first")
-    };
-    fixture.repository = root("s3-secret").volume("pg");
-    assert_eq!(fixture.repository.snapshots().await.unwrap(), []);
-    root("s3-secret").claim().await.unwrap();
+mod long {
+    use super::*;
 
-    fixture.backup("b1", None).await.unwrap();
-    let snapshot = fixture.backup("b2", None).await.unwrap();
-    fixture.repository.forget(&LAST, &fixture.cache).await.unwrap();
-    fixture.repository.check(&fixture.cache).await.unwrap();
+    #[tokio::test]
+    #[ignore = "needs `weed` of SeaweedFS on PATH: scripts/test s3"]
+    async fn s3_server_round_trip_succeeds_and_wrong_key_fails() {
+        let mut fixture = Fixture::new();
+        let (mut server, port) =
+            start_seaweedfs(new_folder(fixture.folders.root.path(), "s3")).await;
+        let root = |key: &str| {
+            let secret = format!(
+                "RESTIC_PASSWORD=p4ss\nAWS_ACCESS_KEY_ID=swarm\nAWS_SECRET_ACCESS_KEY={key}"
+            );
+            Root::parse(&format!("s3:http://localhost:{port}/backups"), secret.as_bytes())
+                .unwrap()
+                .writing_as("first")
+        };
+        fixture.repository = root("s3-secret").volume("pg");
+        assert_eq!(fixture.repository.snapshots().await.unwrap(), []);
+        root("s3-secret").claim().await.unwrap();
 
-    fixture.assert_restores_all(&snapshot).await;
-    assert_eq!(fixture.repository.snapshots().await.unwrap(), [snapshot]);
-    assert_eq!(root("s3-secret").cluster().snapshots().await.unwrap(), []);
-    let refused = root("wrong").volume("pg").snapshots().await;
-    assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
-    server.kill().await.unwrap();
-    let refused = fixture.backup("b3", None).await;
-    assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+        fixture.backup("b1", None).await.unwrap();
+        let snapshot = fixture.backup("b2", None).await.unwrap();
+        fixture.repository.forget(&LAST, &fixture.cache).await.unwrap();
+        fixture.repository.check(&fixture.cache).await.unwrap();
+
+        fixture.assert_restores_all(&snapshot).await;
+        assert_eq!(fixture.repository.snapshots().await.unwrap(), [snapshot]);
+        assert_eq!(root("s3-secret").cluster().snapshots().await.unwrap(), []);
+        let refused = root("wrong").volume("pg").snapshots().await;
+        assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+        server.kill().await.unwrap();
+        let refused = fixture.backup("b3", None).await;
+        assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+    }
 }

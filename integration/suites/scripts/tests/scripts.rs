@@ -1,8 +1,8 @@
 //! One test case for each suite that is a script, so that nextest schedules, times out and retries
 //! the scripts like all other tests.
 //!
-//! `scripts/test SUITE` installs what a suite needs and runs its cases. `.config/nextest.toml` says
-//! which tier has them.
+//! `scripts/test SUITE` installs what a suite needs and runs its cases. Those outside of a module
+//! are in the default tier.
 
 #![cfg(test)]
 
@@ -59,12 +59,6 @@ fn docs_site() {
 }
 
 #[test]
-#[ignore = "needs buf"]
-fn formats() {
-    exec("integration/suites/formats/test", &[]);
-}
-
-#[test]
 #[ignore = "needs root and Traefik"]
 fn https() {
     exec("integration/suites/docker/https/test", &flag_if("SWARM_HTTPS_SHORT", "--short"));
@@ -90,21 +84,15 @@ fn page() {
 
 #[test]
 #[ignore = "needs root"]
-fn published_compose_files() {
-    exec("integration/suites/docker/published/run", &[]);
+fn provider_node_add() {
+    exec("integration/suites/provider/test", &["--short"]);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn published_env_files() {
-    exec("integration/suites/docker/published/run", &["--env-files"]);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn published_sequence() {
-    let script = "integration/suites/docker/published/sequences/fixed/everyday.txt";
-    exec("integration/suites/docker/published/run", &["--sequences", script]);
+fn published_compose_file() {
+    let project = "integration/suites/docker/published/cases/values";
+    exec("integration/suites/docker/published/run", &[project]);
 }
 
 #[test]
@@ -113,27 +101,20 @@ fn readme() {
     exec("integration/suites/readme/test", &[]);
 }
 
-#[test]
-#[ignore = "needs root and Traefik"]
-fn tutorial() {
-    exec("integration/suites/tutorial/test", &[]);
-}
-
-/// Plain `cargo test` as an ordinary user: every test that is not ignored, and the doc examples.
-#[test]
-#[ignore = "needs root, to switch to another user"]
-fn unprivileged() {
-    exec("scripts/unprivileged", &["--", "--test-threads=4"]);
-}
-
-/// These suites have real-time limits or start many daemons, so nothing else runs beside them.
-mod alone {
-    use super::{exec, flag_if};
+/// The long tier. Nothing else runs beside one of these.
+mod long {
+    use super::exec;
 
     #[test]
     #[ignore = "needs root"]
     fn bench() {
         exec("scripts/bench", &["--smoke"]);
+    }
+
+    #[test]
+    #[ignore = "needs root, to switch to another user"]
+    fn cargo_test() {
+        exec("integration/suites/cargo/test", &[]);
     }
 
     #[test]
@@ -149,9 +130,9 @@ mod alone {
     }
 
     #[test]
-    #[ignore = "needs root and Traefik"]
-    fn host_loss() {
-        exec("integration/suites/host-loss/test", &[]);
+    #[ignore = "needs buf"]
+    fn formats() {
+        exec("integration/suites/formats/test", &[]);
     }
 
     #[test]
@@ -180,8 +161,26 @@ mod alone {
 
     #[test]
     #[ignore = "needs root"]
+    fn published_compose_files() {
+        exec("integration/suites/docker/published/run", &[]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn published_env_files() {
+        exec("integration/suites/docker/published/run", &["--env-files"]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
     fn published_sequences() {
         exec("integration/suites/docker/published/run", &["--sequences"]);
+    }
+
+    #[test]
+    #[ignore = "needs root and Traefik"]
+    fn tutorial() {
+        exec("integration/suites/tutorial/test", &[]);
     }
 
     #[test]
@@ -200,6 +199,17 @@ mod alone {
     #[ignore = "needs root"]
     fn upgrade() {
         exec("integration/suites/upgrade/test", &[]);
+    }
+}
+
+/// In no tier: these only run when their suite is named.
+mod manual {
+    use super::{exec, flag_if};
+
+    #[test]
+    #[ignore = "needs root and Traefik"]
+    fn host_loss() {
+        exec("integration/suites/host-loss/test", &[]);
     }
 
     #[test]

@@ -91,12 +91,6 @@ fn seeds(count: u64) -> Range<u64> {
 }
 
 #[test]
-#[ignore = "slow: scripts/test sim"]
-fn whatever_fails_the_cluster_keeps_its_word_and_comes_to_rest() {
-    play_all((0..DRIVERS).map(|seed| fresh(seed, 0)));
-}
-
-#[test]
 fn whatever_fails_several_managers_speak_with_one_voice() {
     let time_limit = setting("SWARM_SIM_SECONDS").map(Duration::from_secs);
     let default_count = if time_limit.is_some() { u64::MAX } else { FLEETS };
@@ -116,40 +110,8 @@ fn tasks_write_alone_on_the_current_copy_and_moves_lose_no_write() {
 }
 
 #[test]
-#[ignore = "slow: scripts/test sim"]
-fn histories_with_volumes_complete_each_kind_of_operation() {
-    use OperationKind::{Backup, Convert, Failover, Move, Restore, Standby};
-    let mut missing = vec![Move, Convert, Standby, Failover, Backup, Restore];
-
-    let is_complete = (0..20).map(with_volumes).any(|scenario| {
-        let mut fleet = Fleet::new(&scenario);
-        (0..scenario.steps).for_each(|_| fleet.step());
-        missing.retain(|kind| !fleet.has_completed(*kind));
-        missing.is_empty()
-    });
-
-    assert!(is_complete, "no history completes {missing:?}");
-}
-
-#[test]
 fn stack_runs_one_deployment_at_rest_and_migrations_run_alone_and_only_when_ordered() {
     play_all(seeds(setting("SWARM_SIM_STACKS").unwrap_or(STACKS)).map(with_stack));
-}
-
-#[test]
-#[ignore = "slow: scripts/test sim"]
-fn histories_with_a_stack_reach_each_end_of_a_deployment() {
-    use DeploymentState::{Completed, Failed, RolledBack};
-    let mut missing = vec![Completed, RolledBack, Failed];
-
-    let is_complete = (0..20).map(with_stack).any(|scenario| {
-        let mut sim = Sim::new(&scenario);
-        (0..scenario.steps).for_each(|_| sim.step());
-        missing.retain(|state| !sim.has_seen(*state));
-        missing.is_empty()
-    });
-
-    assert!(is_complete, "no history reaches {missing:?}");
 }
 
 #[test]
@@ -224,5 +186,47 @@ fn cluster_converges_after_tasks_were_unhealthy() {
         }
         sim.recover();
         sim.heal();
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: scripts/test sim"]
+    fn whatever_fails_the_cluster_keeps_its_word_and_comes_to_rest() {
+        play_all((0..DRIVERS).map(|seed| fresh(seed, 0)));
+    }
+
+    #[test]
+    #[ignore = "slow: scripts/test sim"]
+    fn histories_with_volumes_complete_each_kind_of_operation() {
+        use OperationKind::{Backup, Convert, Failover, Move, Restore, Standby};
+        let mut missing = vec![Move, Convert, Standby, Failover, Backup, Restore];
+
+        let is_complete = (0..20).map(with_volumes).any(|scenario| {
+            let mut fleet = Fleet::new(&scenario);
+            (0..scenario.steps).for_each(|_| fleet.step());
+            missing.retain(|kind| !fleet.has_completed(*kind));
+            missing.is_empty()
+        });
+
+        assert!(is_complete, "no history completes {missing:?}");
+    }
+
+    #[test]
+    #[ignore = "slow: scripts/test sim"]
+    fn histories_with_a_stack_reach_each_end_of_a_deployment() {
+        use DeploymentState::{Completed, Failed, RolledBack};
+        let mut missing = vec![Completed, RolledBack, Failed];
+
+        let is_complete = (0..20).map(with_stack).any(|scenario| {
+            let mut sim = Sim::new(&scenario);
+            (0..scenario.steps).for_each(|_| sim.step());
+            missing.retain(|state| !sim.has_seen(*state));
+            missing.is_empty()
+        });
+
+        assert!(is_complete, "no history reaches {missing:?}");
     }
 }

@@ -35,37 +35,41 @@ fn starts(app: App, programs: &[&[&str]]) {
     }
 }
 
-#[test]
-#[ignore = "needs root and apt"]
-fn redis_finds_its_libraries() {
-    starts(App::Redis, &[&["redis-server", "--version"], &["redis-cli", "--version"]]);
-}
+mod long {
+    use super::*;
 
-#[test]
-#[ignore = "needs root and apt"]
-fn nginx_finds_its_libraries() {
-    starts(App::Nginx, &[&["nginx", "-V"], &["wget", "--help"]]);
-}
+    #[test]
+    #[ignore = "needs root and apt"]
+    fn redis_finds_its_libraries() {
+        starts(App::Redis, &[&["redis-server", "--version"], &["redis-cli", "--version"]]);
+    }
 
-#[test]
-#[ignore = "needs root and apt"]
-fn python_finds_its_libraries() {
-    starts(
-        App::Python,
-        &[&["python3", "-c", "import http.server, ssl, json"], &["sh", "-c", "true"]],
-    );
-}
+    #[test]
+    #[ignore = "needs root and apt"]
+    fn nginx_finds_its_libraries() {
+        starts(App::Nginx, &[&["nginx", "-V"], &["wget", "--help"]]);
+    }
 
-#[test]
-#[ignore = "needs root and apt"]
-fn postgres_and_sqlite_find_their_libraries() {
-    starts(
-        App::Postgres,
-        &[
-            &["/usr/lib/postgresql/15/bin/postgres", "--version"],
-            &["/usr/lib/postgresql/15/bin/pgbench", "--version"],
-            &["/usr/lib/postgresql/15/bin/psql", "--version"],
-            &["sqlite3", "--version"],
-        ],
-    );
+    #[test]
+    #[ignore = "needs root and apt"]
+    fn python_finds_its_libraries() {
+        starts(
+            App::Python,
+            &[&["python3", "-c", "import http.server, ssl, json"], &["sh", "-c", "true"]],
+        );
+    }
+
+    #[test]
+    #[ignore = "needs root and apt"]
+    fn postgres_and_sqlite_find_their_libraries() {
+        starts(
+            App::Postgres,
+            &[
+                &["/usr/lib/postgresql/15/bin/postgres", "--version"],
+                &["/usr/lib/postgresql/15/bin/pgbench", "--version"],
+                &["/usr/lib/postgresql/15/bin/psql", "--version"],
+                &["sqlite3", "--version"],
+            ],
+        );
+    }
 }

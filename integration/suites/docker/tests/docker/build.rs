@@ -118,7 +118,7 @@ fn assert_fails_with(ran: &Ran, text: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn docker_and_swarm_build_the_present_files_on_the_node() {
+fn story_docker_and_swarm_build_the_present_files_on_the_node() {
     let rig = Rig::start(&[]);
     rig.project("RUN --mount=target=/src <<END\ncp /src/input /out\nEND");
 

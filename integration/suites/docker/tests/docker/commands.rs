@@ -8,7 +8,7 @@ use testbed::{Format, Layers};
 
 #[test]
 #[ignore = "needs root"]
-fn docker_cli_drives_service_lifecycle() {
+fn story_docker_cli_drives_service_lifecycle() {
     let cluster = Cluster::up(1);
     cluster.load_image();
     let docker = Docker::at(&cluster.dir().join("m1/run/docker.sock"));

@@ -39,7 +39,7 @@ fn doctor_reports_a_crashing_container_until_it_is_stopped() {
 
 #[test]
 #[ignore = "needs root"]
-fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
+fn story_containers_run_stop_and_start_on_a_node_in_no_cluster() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));

@@ -25,7 +25,7 @@ const REPORT: &str = "echo $(cd /dev; ls | grep nvidia) $DRIVER $(cat /usr/lib/l
 
 #[test]
 #[ignore = "needs root"]
-fn container_gets_exactly_its_devices() {
+fn story_container_gets_exactly_its_devices() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     let node = Node::ready_with(&["--cdi-spec-dir", path]);

@@ -39,7 +39,7 @@ fn directory(inspected: &Ran) -> PathBuf {
 
 #[test]
 #[ignore = "needs root"]
-fn import_migrates_stack_with_its_data() {
+fn story_import_migrates_stack_with_its_data() {
     let old = Node::ready();
     let new = Node::ready_with(&["--listen-addr", "127.0.0.2:2377"]);
     let [there, here] = [&old, &new].map(|it| Docker::at(&it.dir().join("run/docker.sock")));

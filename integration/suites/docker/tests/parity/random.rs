@@ -59,31 +59,6 @@ fn first_unlisted(pair: &Pair, on_purpose: &OnPurpose, lines: &[String]) -> Opti
 }
 
 #[test]
-#[ignore = "needs root"]
-fn random_sequences_get_the_answers_of_docker() {
-    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let first = number("SWARM_PARITY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
-    let text = crate::read("random.txt");
-    let on_purpose = OnPurpose::read();
-    let lines: Vec<&str> = case::lines(&text).collect();
-    let pair = Pair::start(Release::Stable);
-
-    for seed in first..first + number("SWARM_PARITY_SEQUENCES").unwrap_or(2) {
-        println!("SWARM_PARITY_SEED={seed}");
-        let sequence = draw(&lines, seed);
-        let Some(mut found) = first_unlisted(&pair, &on_purpose, &sequence) else { continue };
-        println!("{}", found.text);
-        let place = found.place().to_owned();
-        let shortest = shrink(sequence, |shorter| {
-            let again =
-                first_unlisted(&pair, &on_purpose, shorter).filter(|it| it.place() == place);
-            again.map(|again| found = again).is_some()
-        });
-        panic!("{}\nas a case:\nseed-{seed}: {}", found.text, shortest.join(STEP_SEPARATOR));
-    }
-}
-
-#[test]
 fn shrinking_keeps_only_the_lines_that_fail_together() {
     let lines = (0..STEPS).map(|number| number.to_string()).collect();
 
@@ -91,4 +66,33 @@ fn shrinking_keeps_only_the_lines_that_fail_together() {
     let shortest = shrink(lines, |lines| has(lines, "7") && has(lines, "31"));
 
     assert_eq!(shortest, ["7", "31"]);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn random_sequences_get_the_answers_of_docker() {
+        let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+        let first = number("SWARM_PARITY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+        let text = crate::read("random.txt");
+        let on_purpose = OnPurpose::read();
+        let lines: Vec<&str> = case::lines(&text).collect();
+        let pair = Pair::start(Release::Stable);
+
+        for seed in first..first + number("SWARM_PARITY_SEQUENCES").unwrap_or(2) {
+            println!("SWARM_PARITY_SEED={seed}");
+            let sequence = draw(&lines, seed);
+            let Some(mut found) = first_unlisted(&pair, &on_purpose, &sequence) else { continue };
+            println!("{}", found.text);
+            let place = found.place().to_owned();
+            let shortest = shrink(sequence, |shorter| {
+                let again =
+                    first_unlisted(&pair, &on_purpose, shorter).filter(|it| it.place() == place);
+                again.map(|again| found = again).is_some()
+            });
+            panic!("{}\nas a case:\nseed-{seed}: {}", found.text, shortest.join(STEP_SEPARATOR));
+        }
+    }
 }

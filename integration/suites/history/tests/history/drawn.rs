@@ -17,7 +17,7 @@ fn setting(name: &str) -> Option<u64> {
 /// Set by `SWARM_HISTORY_SEED`, `SWARM_HISTORY_SECONDS` and `SWARM_HISTORY_MANAGERS`.
 #[test]
 #[ignore = "needs root"]
-fn history_is_linearizable_under_manager_faults() {
+fn story_history_is_linearizable_under_manager_faults() {
     let drawn = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() % 1_000_000;
     let seed = setting("SWARM_HISTORY_SEED").unwrap_or_else(drawn);
     let length = Duration::from_secs(setting("SWARM_HISTORY_SECONDS").unwrap_or(60));

@@ -355,21 +355,6 @@ fn has_doc_example(file: &Path) -> bool {
     fences.step_by(2).any(|language| language != "text")
 }
 
-/// A renamed story would leave the default tier unnoticed.
-#[test]
-fn stories_of_the_default_tier_exist() {
-    let mut files = Vec::new();
-    rust_files(&root().join("integration"), &mut files);
-    let code: String = files.iter().map(|file| std::fs::read_to_string(file).unwrap()).collect();
-    let config = std::fs::read_to_string(root().join(".config/nextest.toml")).unwrap();
-    let stories = config.split_once("(?x) ::(").unwrap().1.split_once(")$/").unwrap().0;
-
-    for story in stories.split('|') {
-        let name = story.split_whitespace().next().unwrap();
-        assert!(code.contains(&format!("fn {name}()")), "nextest.toml: there is no test {name}");
-    }
-}
-
 fn all_rust_files() -> Vec<PathBuf> {
     let mut files = Vec::new();
     for folder in ["cni", "crates", "integration"] {

@@ -76,7 +76,7 @@ fn runs_on(cluster: &Cluster, via: &str, nodes: &[&str]) {
 
 #[test]
 #[ignore = "needs root"]
-fn tasks_and_writes_survive_node_loss() {
+fn story_tasks_and_writes_survive_node_loss() {
     let cluster = Cluster::of(3, 2);
     cluster.load_image();
     let how = ["--detach", "--name", "web", "--replicas", "4", "--stop-grace-period", "1s"];

@@ -40,7 +40,7 @@ fn until_copies(cluster: &Cluster, nodes: &[&str], image: &str, count: usize) {
 
 #[test]
 #[ignore = "needs root"]
-fn worker_without_a_registry_gets_only_the_images_that_it_may_have() {
+fn story_worker_without_a_registry_gets_only_the_images_that_it_may_have() {
     let cluster = Cluster::up(1);
     let kept = load(&cluster, "m1", "kept");
     let _ = swarm(&cluster, "m1", &format!("{CREATE} -d --name kept --replicas 0 kept:1")).ok();

@@ -83,6 +83,7 @@ fn run_like_a_service(cluster: &Cluster) {
     let _ = shell("printf hunter2 | \"$0\" secret create key -").ok();
     let flags = ["--constraint", "node.hostname==w1", "--env", "LEVEL=7", "--secret", "key"];
     let create = ["service", "create", "--name", "app", "--publish", "8123:80"];
+    let create = [&create[..], &["--stop-grace-period", "1s"]].concat();
     let sleep = ["busybox:test", "sleep", "100000"];
     let _ = cluster.swarm("m1", &[&create[..], &flags, &sleep].concat()).ok();
     let like = ["run", "--like", "app", "-e", "MORE=8"];
@@ -123,10 +124,26 @@ fn run_like_a_service(cluster: &Cluster) {
 
 #[test]
 #[ignore = "needs root"]
+fn story_logs_exec_stats_and_run_like_reach_a_worker() {
+    let cluster = Cluster::of(1, 1);
+    cluster.load_image();
+    run_like_a_service(&cluster);
+    everywhere(&cluster, "all", "echo from $(hostname); exec sleep 1000");
+
+    let logs = cluster.swarm("m1", &["service", "logs", "--raw", "all"]);
+    let ran = inside(&cluster, "m1", "all.w1", "hostname; exit 7");
+    let used = cluster.swarm("m1", &["stats", "--no-stream", "--format", "{{.Node}}", "all.w1"]);
+
+    assert!(logs.ok().contains("from w1"), "{logs}");
+    assert_eq!((ran.code, ran.stdout.trim()), (Some(7), "w1"), "{ran}");
+    assert_eq!(used.ok(), "w1");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn every_manager_reaches_the_tasks_of_every_node() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
-    run_like_a_service(&cluster);
     everywhere(&cluster, "all", "echo from $(hostname); exec sleep 1000");
 
     for manager in ["m1", "m2", "m3"] {

@@ -20,7 +20,7 @@ const FIELDS: [&str; 10] = [
 
 #[test]
 #[ignore = "needs root"]
-fn a_cluster_is_made_used_and_removed_without_a_trace() {
+fn story_a_cluster_is_made_used_and_removed_without_a_trace() {
     let cluster = Cluster::up(2);
     let nodes = cluster.dev(&["status", "--format", "json"]).objects();
     let _ = cluster.sleeper();

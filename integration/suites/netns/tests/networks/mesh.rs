@@ -7,7 +7,7 @@ use crate::service::{create, inside, on};
 
 #[test]
 #[ignore = "needs root"]
-fn a_published_port_answers_on_every_node_and_shows_the_caller() {
+fn story_a_published_port_answers_on_every_node_and_shows_the_caller() {
     let cluster = Cluster::of(1, 2);
     cluster.load_image();
     let _ = cluster.swarm("m1", &["network", "create", "-d", "overlay", "back"]).ok();

@@ -25,7 +25,7 @@ services:
 
 #[test]
 #[ignore = "needs root"]
-fn deployment_outlives_client_and_leader_and_the_next_one_waits_for_its_migration() {
+fn story_deployment_outlives_client_and_leader_and_the_next_one_waits_for_its_migration() {
     let cluster = Cluster::of(3, 0);
     cluster.load_image();
     let leader = until("a leader", || cluster.leader("m1").ok_or_else(String::new));

@@ -29,7 +29,7 @@ const PORT: u16 = 9000;
 
 #[test]
 #[ignore = "needs root"]
-fn dns_resolves_host_and_own_stack_tasks_regardless_of_health() {
+fn story_dns_resolves_host_and_own_stack_tasks_regardless_of_health() {
     let cluster = Cluster::up(0);
     cluster.load_image();
     let folder = Folder::new(&cluster, "m1");

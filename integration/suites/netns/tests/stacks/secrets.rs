@@ -15,7 +15,7 @@ const CHUNK: usize = 1 << 20;
 
 #[test]
 #[ignore = "needs root"]
-fn no_clear_byte_of_a_secret_is_on_disks_in_output_or_in_other_nodes() {
+fn story_no_clear_byte_of_a_secret_is_on_disks_in_output_or_in_other_nodes() {
     let cluster = Cluster::up(2);
     cluster.load_image();
     let folder = Folder::new(&cluster, "m1");

@@ -26,7 +26,7 @@ const IDENTITY: &str = "for it in net pid ipc; do readlink /proc/self/ns/$it; do
 
 #[test]
 #[ignore = "needs root"]
-fn sidecar_runs_only_in_the_namespaces_of_its_primary() {
+fn story_sidecar_runs_only_in_the_namespaces_of_its_primary() {
     let cluster = Cluster::up(1);
     cluster.load_image();
     let folder = Folder::new(&cluster, "m1");

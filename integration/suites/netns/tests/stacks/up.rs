@@ -13,7 +13,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs root"]
-fn a_service_without_restart_runs_once_with_each_up() {
+fn story_a_service_without_restart_runs_once_with_each_up() {
     let cluster = Cluster::up(0);
     cluster.load_image();
     let folder = Folder::new(&cluster, "m1");

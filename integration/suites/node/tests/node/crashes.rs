@@ -26,7 +26,7 @@ fn ready(node: &Node) {
 
 #[test]
 #[ignore = "needs root"]
-fn containers_outlive_a_killed_daemon_and_are_adopted() {
+fn story_containers_outlive_a_killed_daemon_and_are_adopted() {
     let node = Node::ready();
     let before = serve(&node, "3");
     let processes = node.processes();

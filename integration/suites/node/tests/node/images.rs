@@ -10,7 +10,7 @@ use crate::workers::joined;
 
 #[test]
 #[ignore = "needs root"]
-fn an_image_is_pulled_with_the_login_of_docker_and_removed() {
+fn story_an_image_is_pulled_with_the_login_of_docker_and_removed() {
     let node = Node::start();
     let dir = node.dir().join("registry");
     std::fs::create_dir(&dir).unwrap();

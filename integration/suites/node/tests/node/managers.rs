@@ -139,7 +139,7 @@ fn two_managers_need_each_other_and_find_each_other_again() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_node_changes_its_role_and_its_tasks_run_on() {
+fn story_a_node_changes_its_role_and_its_tasks_run_on() {
     let (first, second, id) = joined();
     serve(&first, "4");
     until("both have tasks", || {

@@ -94,7 +94,7 @@ fn link_of_new_user(node: &Node) -> String {
 
 #[test]
 #[ignore = "needs root"]
-fn browser_has_the_rights_of_its_user_until_the_session_ends() {
+fn story_browser_has_the_rights_of_its_user_until_the_session_ends() {
     let node = Node::ready();
     node.serve("web", &["--replicas", "0", "--env", "WORD=hidden"], &["sleep", "100000"]);
     let root = until("the internal root", || {

@@ -147,7 +147,7 @@ fn terminal_asks_before_data_is_harmed_and_again_after_another_change() {
 
 #[test]
 #[ignore = "needs root"]
-fn loss_needs_yes_without_a_terminal() {
+fn story_loss_needs_yes_without_a_terminal() {
     let node = Node::ready();
     let write = |keys: &str, labels: &str| {
         let text = format!(

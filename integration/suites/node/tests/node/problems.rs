@@ -8,7 +8,7 @@ use serde_json::Value;
 
 #[test]
 #[ignore = "needs root"]
-fn doctor_lists_broken_services_and_a_test_reaches_the_webhook() {
+fn story_doctor_lists_broken_services_and_a_test_reaches_the_webhook() {
     let node = Node::ready();
     node.serve("crash", &[], &["sh", "-c", "exit 3"]);
     node.serve("picky", &["--constraint", "node.labels.disk==ssd"], &["sleep", "1000"]);

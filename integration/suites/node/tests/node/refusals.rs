@@ -259,7 +259,7 @@ fn damaged_archives_are_refused_and_leave_nothing() {
 /// Other clients can send fields that the command line has no flag for.
 #[test]
 #[ignore = "needs root"]
-fn unsupported_features_are_rejected_by_name() {
+fn story_unsupported_features_are_rejected_by_name() {
     let node = Node::founded();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let create = |change: fn(&mut ServiceSpec)| {

@@ -131,7 +131,7 @@ fn an_image_is_updated_and_the_command_waits_for_it() {
 /// The old task stays until the new one is healthy.
 #[test]
 #[ignore = "needs root"]
-fn a_start_first_update_waits_for_health() {
+fn story_a_start_first_update_waits_for_health() {
     let node = Node::ready();
     let shared = node.dir().join("shared");
     fs::create_dir(&shared).unwrap();
@@ -158,7 +158,7 @@ fn a_start_first_update_waits_for_health() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_failing_update_pauses_or_rolls_back() {
+fn story_a_failing_update_pauses_or_rolls_back() {
     let node = Node::ready();
     node.serve(
         "web",
@@ -252,7 +252,7 @@ fn a_drained_node_gives_up_its_tasks_and_gets_them_back() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_task_waits_for_a_node_with_its_label() {
+fn story_a_task_waits_for_a_node_with_its_label() {
     let node = Node::ready();
     node.serve(
         "web",

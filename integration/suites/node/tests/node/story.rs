@@ -9,7 +9,7 @@ const ID: usize = 25;
 
 #[test]
 #[ignore = "needs root"]
-fn node_and_service_lifecycle_end_to_end() {
+fn story_node_and_service_lifecycle_end_to_end() {
     let node = Node::start();
     assert!(node.swarm(&["info"]).ok().contains("Swarm: inactive"));
 

@@ -28,7 +28,7 @@ fn retried_error_shows_in_the_task_until_the_step_succeeds() {
 
 #[test]
 #[ignore = "needs root"]
-fn daemon_starts_despite_broken_links_and_records_of_containers() {
+fn story_daemon_starts_despite_broken_links_and_records_of_containers() {
     let node = Node::ready();
     node.serve("broken", &[], &SERVER);
     let _ = node.running("broken", 1);

@@ -113,7 +113,19 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 #[ignore = "needs root"]
-fn users_work_from_other_machines() {
+fn story_users_work_from_other_machines() {
+    let ([first, second, third], _switch) = crate::roles::managers();
+    let ann = Laptop::of_user(&first, second.netns(), "ann --role admin");
+
+    commands_reach_other_nodes(&ann, &third);
+    deployer_has_its_rights_on_both_apis(&first, second.netns());
+    ssh::reaches_the_sockets(&first);
+    oidc::jobs_log_in(&first);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn remote_users_stay_within_their_rights_and_survive_a_lost_manager() {
     let ([first, second, third], _switch) = crate::roles::managers();
     let ann = Laptop::of_user(&first, second.netns(), "ann --role admin");
     let temporary = Laptop::of_user(&first, second.netns(), "tom --role admin --expires 3s");
@@ -124,8 +136,6 @@ fn users_work_from_other_machines() {
     old_keys_are_locked_out(&first, second.netns());
     deployer_has_its_rights_on_both_apis(&first, second.netns());
     roles::limit_deployers_and_viewers(&first, second.netns());
-    ssh::reaches_the_sockets(&first);
-    oidc::jobs_log_in(&first);
     access_expires(&first, &temporary);
     context_survives_a_rotation_and_a_lost_manager(&first, &ann);
 }

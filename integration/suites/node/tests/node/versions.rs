@@ -83,7 +83,7 @@ fn managers_are_upgraded_one_by_one_and_back_until_all_are_new() {
 
 #[test]
 #[ignore = "needs root"]
-fn task_with_a_newer_field_waits_for_the_upgrade_of_its_worker() {
+fn story_task_with_a_newer_field_waits_for_the_upgrade_of_its_worker() {
     let (manager, worker, _) = joined();
     let restart = |level| {
         assert!(worker.stop_daemon().success());
@@ -115,7 +115,7 @@ struct NewerRequest {
 
 #[test]
 #[ignore = "needs root"]
-fn newer_client_is_refused_only_if_it_sets_an_unknown_field() {
+fn story_newer_client_is_refused_only_if_it_sets_an_unknown_field() {
     let node = Node::founded();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut spec = ConfigSpec { data: b"text".to_vec(), ..ConfigSpec::default() };

@@ -117,7 +117,7 @@ fn join_finds_the_moved_manager_and_keeps_node_and_tasks() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_worker_joins_by_the_command_that_init_prints() {
+fn story_a_worker_joins_by_the_command_that_init_prints() {
     let (manager, worker) = strangers();
 
     let founded = manager.swarm(&["init"]);

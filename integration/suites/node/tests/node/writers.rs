@@ -31,7 +31,7 @@ fn deploy(node: &Node, services: &str, line: &str) -> Ran {
 
 #[test]
 #[ignore = "needs root"]
-fn renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
+fn story_renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
     let node = node();
     for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
         let up = format!("up -p {stack}");
@@ -134,7 +134,7 @@ fn run_like_refuses_the_command_of_a_running_writer() {
 
 #[test]
 #[ignore = "needs root"]
-fn stopped_server_does_not_start_beside_its_own_command() {
+fn story_stopped_server_does_not_start_beside_its_own_command() {
     let node = node();
     for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
         let db = server("db", mount);
@@ -175,7 +175,7 @@ fn volume_rm_names_the_ended_task_that_holds_the_volume() {
 
 #[test]
 #[ignore = "needs root"]
-fn plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
+fn story_plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
     let node = node();
     let _ = deploy(&node, &server("db", "data:/data"), "up -p s").ok();
 
@@ -193,7 +193,7 @@ fn plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
 
 #[test]
 #[ignore = "needs root"]
-fn renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
+fn story_renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
     let node = node();
     let _ = deploy(&node, &server("db", "/data"), "up -p s").ok();
     let is_listed =

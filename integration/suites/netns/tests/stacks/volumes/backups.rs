@@ -31,6 +31,34 @@ impl Rig {
 
 #[test]
 #[ignore = "needs root"]
+fn story_backup_is_restored_in_place_and_on_another_node() {
+    let rig = Rig::new();
+    rig.run(
+        "service create -d --name db --network host --constraint node.role==worker \
+         --mount source=pg,target=/data db:1",
+    );
+    let home = rig.started("pg", 1);
+    let other = other_worker(home);
+    let repository = rig.folder.path("repository");
+    fs::create_dir(&repository).unwrap();
+    rig.folder.write("backup.env", "RESTIC_PASSWORD=correct-horse\n");
+    rig.run("secret create backup-env backup.env");
+    let repository = repository.display();
+    rig.run(&format!("update --backup-repository {repository} --backup-secret backup-env"));
+    rig.write_row(home, "saved");
+
+    rig.run("volume backup pg");
+    rig.write_row(home, "later");
+    rig.run(&format!("volume restore --as copy --node {other} pg"));
+    rig.run("volume restore --yes pg");
+
+    rig.has_row(other, "copy", "saved");
+    rig.has_row(home, "pg", "saved");
+    rig.has_row(home, "pg.stale-1", "later");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     let rig = Rig::new();
     // A single check that fails during a freeze would replace the task.

@@ -78,7 +78,7 @@ impl Rig {
 
 #[test]
 #[ignore = "needs root"]
-fn fork_has_the_data_and_reaches_no_other_stack() {
+fn story_fork_has_the_data_and_reaches_no_other_stack() {
     let rig = Rig::new();
     let cluster = &rig.cluster;
     let _ = cluster.swarm("w2", &["leave"]).ok();

@@ -10,7 +10,7 @@ use super::{Rig, other_worker};
 
 #[test]
 #[ignore = "needs root"]
-fn move_takes_the_group_along_and_a_failed_move_changes_nothing() {
+fn story_move_takes_the_group_along_and_a_failed_move_changes_nothing() {
     let rig = Rig::new();
     let _ = rig.create_database().ok();
     let home = rig.started("pg", 1);

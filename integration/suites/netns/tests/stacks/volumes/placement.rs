@@ -9,7 +9,7 @@ use super::{NODES, Rig, other_worker};
 
 #[test]
 #[ignore = "needs root"]
-fn every_replacement_finds_the_data_and_waits_for_the_old_writer() {
+fn story_every_replacement_finds_the_data_and_waits_for_the_old_writer() {
     let rig = Rig::new();
     let created = rig.create_database();
     assert!(created.stderr.contains("volume pg stays on the node of its first task"), "{created}");

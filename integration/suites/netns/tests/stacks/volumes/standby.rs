@@ -113,7 +113,7 @@ impl Rig {
 
 #[test]
 #[ignore = "needs root"]
-fn converted_volume_fails_over_and_returns_by_sending_only_changes() {
+fn story_converted_volume_fails_over_and_returns_by_sending_only_changes() {
     let rig = Rig::new();
     let [home, other] = rig.protect_database();
     let bulk = fs::read(rig.file(home, "pg.stale-1", "bulk")).unwrap();

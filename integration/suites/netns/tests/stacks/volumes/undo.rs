@@ -93,7 +93,7 @@ impl Rig {
 
 #[test]
 #[ignore = "needs root"]
-fn dropped_table_bad_migration_and_removed_volume_are_undone() {
+fn story_dropped_table_bad_migration_and_removed_volume_are_undone() {
     let cluster = Cluster::up(0);
     cluster.load_image();
     cluster.load_app(App::Postgres, POSTGRES_IMAGE, &["m1"]);

@@ -12,7 +12,7 @@ const CREATE: &str = "service create -d --network none";
 
 #[test]
 #[ignore = "needs root"]
-fn deployer_stays_in_its_stack() {
+fn story_deployer_stays_in_its_stack() {
     let ([manager, second, _third], _switch) = crate::roles::managers();
     manager.load(&testbed::busybox("busybox:test", &Config::default(), Layers::Plain));
     let ann = Laptop::of_user(&manager, second.netns(), "ann --role admin");
