@@ -6,7 +6,7 @@
 #   --version VERSION   refuse any other version; by default that of an address like .../v1.2.3, or else this script's
 #   --dry-run           only check this host, and print the name of the file that it needs
 #   --download DIR      only verify that file, and put it into the folder
-#   --tarball           unpack into /usr/local; the default on hosts without apt
+#   --tarball           unpack into /usr/local; the default on hosts without apt, or whose containerd is from no package
 #   --client            only the client; the default on macOS
 #   --bin-dir DIR       the folder for the client, by default /usr/local/bin
 #
@@ -61,6 +61,9 @@ find_expected_version() {
     [ -n "$expected" ] || die "cannot tell which version to expect at $url: give --version"
 }
 
+# apt knows nothing of such a containerd, and would install Debian's beside it or over it.
+has_unpackaged_containerd() { has containerd && ! dpkg-query --search '*/bin/containerd' >/dev/null 2>&1; }
+
 # find_host: sets `kind`, and `pattern` for the name of the file that this host needs.
 find_host() {
     case $(uname -m) in
@@ -73,7 +76,7 @@ find_host() {
         Darwin) system=macos kind=client ;;
         *) die "unsupported system $(uname -s): Swarm runs on Linux, and its client also on macOS" ;;
     esac
-    [ -n "$kind" ] || if has apt-get && has dpkg; then kind=package; else kind=tarball; fi
+    [ -n "$kind" ] || if has apt-get && has dpkg && ! has_unpackaged_containerd; then kind=package; else kind=tarball; fi
     [ -z "$bin_dir" ] || [ "$kind" = client ] || die "--bin-dir is only for --client"
     tarball_pattern="swarm_.*_${system}_${arch}[.]tar[.]gz"
     case $kind in
@@ -174,9 +177,9 @@ install_package() {
         quietly as_root env DEBIAN_FRONTEND=noninteractive dpkg --configure --pending || :
     # One broken source is no reason to stop: the others may have all dependencies.
     quietly as_root apt-get update || :
-    # A new cloud host holds the lock for its first upgrades.
-    quietly as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-remove --allow-downgrades \
-        -o DPkg::Lock::Timeout=300 -o DPkg::Use-Pty=0 "$file" ||
+    # A new cloud host holds the lock for its first upgrades. Ubuntu's needrestart would restart other services.
+    quietly as_root env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
+        apt-get install --yes --no-remove --allow-downgrades -o DPkg::Lock::Timeout=300 -o DPkg::Use-Pty=0 "$file" ||
         die "apt could not install the package: see its output above"
 }
 

@@ -13,9 +13,13 @@ BUILDER_ARCHIVE=${XDG_CACHE_HOME:-~/.cache}/swarm-tests/buildkit.tar
 # The proxy's default image. Tests load a stand-in under this name.
 # shellcheck disable=SC2034 # not every script has routes
 PROXY_IMAGE=traefik:v3.7.13
+# The programs of `need_server`. Those of the host come first.
+SERVERS=$TARGET/servers
+export PATH=$PATH:/usr/sbin:$SERVERS
 
 say() { printf '\n\033[1m%s\033[0m\n' "$*" >&2; }
 die() { printf '%s\n' "$*" >&2; exit 1; }
+has() { type -P "$1" >/dev/null; }
 
 # workspace_version: prints the version of Swarm.
 workspace_version() { sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' "$ROOT/Cargo.toml"; }
@@ -28,17 +32,56 @@ need_rust() {
     command -v cargo >/dev/null || die "cargo is missing: install Rust from https://rustup.rs, then run this again"
 }
 
-# need_packages NAME...: installs the Debian packages that are missing.
+# has_package PACKAGE
+has_package() { dpkg-query -W -f '${db:Status-Status}\n' "$1" 2>/dev/null | grep -qx installed; }
+
+# refresh_lists: one broken source is no reason to stop, because the others may have all that is needed.
+refresh_lists() { apt-get update -qq >&2 || :; }
+
+# with_lists COMMAND...: for a command that downloads packages, and fails if apt's lists are missing or old.
+with_lists() { "$@" 2>/dev/null || { refresh_lists && "$@"; }; }
+
+# need_packages NAME...: installs the Debian packages that are missing. It never removes a package, and never upgrades
+# one that has a service, because that would restart it. For a package that starts a service, use `need_server`.
 need_packages() {
-    local missing=() package
-    for package in "$@"; do
-        dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'install ok installed' || missing+=("$package")
-    done
-    [ ${#missing[@]} -eq 0 ] && return
+    local missing=() package plan removed upgraded options=(--no-install-recommends --no-auto-remove)
+    for package in "$@"; do has_package "$package" || missing+=("$package"); done
+    [ ${#missing[@]} -gt 0 ] || return 0
+    has apt-get || die "this needs Debian's packages ${missing[*]}, and the system has no apt"
     [ "$(id -u)" = 0 ] || die "packages are missing: sudo apt-get install ${missing[*]}"
     say "installing ${missing[*]}"
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+    refresh_lists
+
+    local advice="Nothing was installed. If you accept that, run \`apt-get install ${missing[*]}\` and try again."
+    plan=$(apt-get install --simulate "${options[@]}" "${missing[@]}") || die "$plan"
+    removed=$(awk '/^(Remv|Purg) / { print $2 }' <<<"$plan" | xargs)
+    [ -z "$removed" ] || die "apt would remove $removed. $advice"
+    upgraded=$(awk '/^Inst [^ ]+ \[/ { print $2 }' <<<"$plan" | xargs)
+    for package in $upgraded; do
+        ! grep -q '/systemd/system/[^/]*\.service$' <(dpkg-query --listfiles "$package") ||
+            die "apt would upgrade $package, which may restart its service. $advice"
+    done
+    [ -z "$upgraded" ] || echo "They need newer versions of $upgraded." >&2
+
+    # After each installation, Ubuntu's needrestart restarts the services that use an old library.
+    NEEDRESTART_SUSPEND=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-remove "${options[@]}" \
+        -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "${missing[@]}" >/dev/null
+}
+
+# need_server PROGRAM PACKAGE: unless the host has the program, unpacks the package's programs into $SERVERS.
+# Installing the package would start its service, now and at each boot. Only its libraries are installed.
+need_server() {
+    ! has "$1" || return 0
+    local work libraries
+    say "unpacking $2 into $SERVERS"
+    mkdir -p "$SERVERS"
+    work=$(mktemp -d "$SERVERS.XXXXXX")
+    with_lists env --chdir "$work" apt-get download -qq -o APT::Sandbox::User=root "$2"
+    mapfile -t libraries < <(dpkg-deb --field "$work"/*.deb Depends | grep -oP '(^|, )\Klib(?!js-)[^ ,:]+')
+    need_packages "${libraries[@]}"
+    dpkg-deb --extract "$work"/*.deb "$work/root"
+    find "$work/root" -type f -regex '.*/usr/s?bin/[^/]*' -exec mv --target-directory "$SERVERS" {} \;
+    rm -r "$work"
 }
 
 # apt_mirror LABEL: prints the first address in apt's settings of the archive with that label, `Debian` or
@@ -73,23 +116,43 @@ use_release() {
     apt-get update -qq "${apt[@]}"
 }
 
-# need_build_tools: installs the tools for compiling; containerd-client's build script runs protoc.
-need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
+# containerd-client's build script runs protoc.
+BUILD_PACKAGES=(gcc libc6-dev protobuf-compiler)
 
-# need_runtime: installs the programs that run containers, make images, serve a registry, copy volumes and
-# issue certificates.
+# need_build_tools: installs the tools for compiling.
+need_build_tools() { need_rust; need_packages "${BUILD_PACKAGES[@]}"; }
+
+# need_containerd: uses the containerd and runc of the host, wherever they come from. Debian's packages conflict
+# with Docker's containerd.io, which has both programs.
+need_containerd() {
+    has runc || need_packages runc
+    need_server containerd containerd
+}
+
+# need_sshd: the server does not start without its user.
+need_sshd() {
+    need_packages openssh-client
+    need_server sshd openssh-server
+    getent passwd sshd >/dev/null || useradd --system --gid nogroup --home-dir /run/sshd --shell /usr/sbin/nologin sshd
+}
+
+# need_runtime: the programs that run containers, make images, serve a registry, copy volumes and issue certificates.
 need_runtime() {
     need_root
-    need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables iptables \
-        rsync restic btrfs-progs xfsprogs sqlite3 openssl openssh-server openssh-client pebble python3
+    need_packages apache2-utils busybox-static iproute2 nftables iptables rsync restic btrfs-progs xfsprogs sqlite3 \
+        openssl pebble python3
+    need_containerd
+    need_sshd
+    need_server docker-registry docker-registry
 }
 
 # need_etcd: the benchmarks compare with it.
-need_etcd() { need_packages etcd-server; }
+need_etcd() { need_server etcd etcd-server; }
 
 # need_buildkit: makes $BUILDER_ARCHIVE, which a node must load before it builds.
 need_buildkit() {
-    need_packages busybox-static runc xz-utils
+    need_packages busybox-static xz-utils
+    need_containerd
     "$ROOT/scripts/buildkit"
 }
 
@@ -216,16 +279,8 @@ need_linters() {
 # need_buf: compares protobuf schemas. Its makers publish it on PyPI.
 need_buf() { need_pypi buf buf buf-bin==1.75.0; }
 
-# need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
-need_prometheus() {
-    export PATH="$PATH:$TARGET/prometheus/usr/bin"
-    command -v promtool >/dev/null && return
-    say "fetching Prometheus"
-    mkdir -p "$TARGET/prometheus"
-    (cd "$TARGET/prometheus" &&
-        { apt-get download -qq prometheus 2>/dev/null || { apt-get update -qq && apt-get download -qq prometheus; }; } &&
-        dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin && rm prometheus_*.deb)
-}
+# need_prometheus: Prometheus and the tool that tests its rules, which has its own package since Debian 13.
+need_prometheus() { need_server prometheus prometheus; need_server promtool promtool; }
 
 # need_nextest: installs the test runner from its site, or builds it where that is not reached. It also
 # replaces a version that is too old for .config/nextest.toml.

@@ -118,8 +118,8 @@ END
 # start_sshd HOST: each host gets its own /etc, because `swarm node add` writes there.
 start_sshd() {
     mkdir -p /run/sshd "$dir/$1"/{upper,work}
-    dev exec "$1" -- unshare --mount sh -c 'mount -t overlay -o "$0" overlay /etc && exec /usr/sbin/sshd "$@"' \
-        "lowerdir=/etc,upperdir=$dir/$1/upper,workdir=$dir/$1/work" \
+    dev exec "$1" -- unshare --mount sh -c 'mount -t overlay -o "$0" overlay /etc && exec "$@"' \
+        "lowerdir=/etc,upperdir=$dir/$1/upper,workdir=$dir/$1/work" "$(command -v sshd)" \
         -f /dev/null -E "$dir/sshd.log" -h "$dir/key" -o "AuthorizedKeysFile $dir/key.pub" \
         -o "StrictModes no" -o "PidFile none" -o "AuthenticationMethods publickey" \
         -o "SetEnv PATH=${PROGRAM%/*}:/usr/sbin:/usr/bin:/bin SWARM_SOCKET=$(socket_of "$1")"

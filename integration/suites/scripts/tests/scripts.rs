@@ -42,6 +42,12 @@ fn flag_if(variable: &str, flag: &'static str) -> Vec<&'static str> {
 
 #[test]
 #[ignore = "needs root"]
+fn apt() {
+    exec("integration/suites/apt/test", &[]);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn demo() {
     exec("integration/suites/demo/test", &[]);
 }

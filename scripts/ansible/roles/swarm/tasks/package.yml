@@ -31,6 +31,20 @@
               set swarm_version to that for site.yml, and change versions with upgrade.yml
           when: swarm_node.LocalNodeState | default('inactive') != 'inactive'
 
+    - name: Look for a containerd that is from no package
+      ansible.builtin.shell: command -v containerd && ! dpkg-query --search '*/bin/containerd'
+      register: swarm_unpackaged
+      changed_when: false
+      failed_when: false
+      check_mode: false
+
+    - name: Refuse to install a second containerd
+      ansible.builtin.fail:
+        msg: >-
+          {{ swarm_unpackaged.stdout }} is from no package, so apt would install another containerd:
+          set up this host with `swarm node add` or install.sh, which use the existing one
+      when: swarm_unpackaged.rc == 0
+
     - name: Read the architecture
       ansible.builtin.command: dpkg --print-architecture
       register: swarm_architecture
@@ -61,4 +75,9 @@
         allow_downgrade: "{{ swarm_allow_downgrade }}"
         update_cache: true
         cache_valid_time: 3600
+        # Ansible's name for --no-remove.
+        fail_on_autoremove: true
+      environment:
+        # Ubuntu's needrestart would restart other services.
+        NEEDRESTART_SUSPEND: "1"
       when: not ansible_check_mode

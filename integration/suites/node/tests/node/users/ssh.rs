@@ -56,7 +56,9 @@ fn start_sshd(node: &Node, home: &Path) -> Stream {
         socket.display()
     );
     fs::write(home.join("sshd_config"), settings).unwrap();
-    let mut sshd = Command::new("/usr/sbin/sshd");
+    // sshd must be started by its absolute path.
+    let mut sshd = Command::new("sh");
+    sshd.args(["-c", r#"exec "$(command -v sshd)" "$@""#, "sh"]);
     sshd.args(["-D", "-e", "-f"]).arg(home.join("sshd_config"));
     let sshd = node.netns().run(|| Stream::start(sshd));
     until("sshd listens", || {
