@@ -1,8 +1,6 @@
 //! Images of real applications, from their Debian packages and the libraries those need.
 
-use std::process::Command;
-
-use crate::tree::run;
+use crate::tree::{apt, run};
 use crate::{Config, Error, Image, Layers, Tree};
 
 /// An application.
@@ -91,7 +89,7 @@ impl App {
         match self {
             Self::Redis => &["redis-server", "redis-tools"],
             Self::Nginx => &["nginx", "nginx-common"],
-            Self::Python => &["python3-minimal", "python3.11-minimal", "libpython3.11-stdlib"],
+            Self::Python => &["python3-minimal", "libpython3-stdlib"],
             Self::Mariadb => &["mariadb-server-core", "mariadb-client-core"],
             Self::Postgres => {
                 &["postgresql-15", "postgresql-client-15", "libpam0g", "tzdata", "sqlite3"]
@@ -105,13 +103,13 @@ impl App {
         match self {
             Self::Redis | Self::Nginx | Self::Postgres | Self::Mariadb => &[],
             Self::Python => &[
-                "/usr/bin/python3.11",
+                "/usr/bin/python3",
                 "-m",
                 "compileall",
                 "-q",
                 "--invalidation-mode",
                 "unchecked-hash",
-                "/usr/lib/python3.11",
+                "/usr/lib",
             ],
         }
     }
@@ -214,18 +212,29 @@ impl App {
 
 /// The packages, and the libraries they need.
 fn closure(packages: &[&str]) -> Result<Vec<String>, Error> {
-    let mut command = Command::new("apt-cache");
+    let mut command = apt("apt-cache");
     command.args(["depends", "--recurse", "--no-recommends", "--no-suggests", "--no-conflicts"]);
     command.args(["--no-breaks", "--no-replaces", "--no-enhances"]).args(packages);
     let mut names: Vec<String> = run(&mut command)?
         .lines()
         .filter(|line| line.starts_with(|c: char| c.is_ascii_alphanumeric()))
-        .filter(|name| packages.contains(name) || is_library(name))
+        // A name with a colon is for another architecture.
+        .filter(|name| !name.contains(':'))
+        .filter(|name| {
+            packages.contains(name) || is_library(name) || is_interpreter(name, packages)
+        })
         .map(str::to_owned)
         .collect();
     names.sort();
     names.dedup();
     Ok(names)
+}
+
+/// `python3-minimal` has only a link to the interpreter, whose package is named after its version.
+fn is_interpreter(name: &str, packages: &[&str]) -> bool {
+    packages.contains(&"python3-minimal")
+        && name.starts_with("python3.")
+        && name.ends_with("-minimal")
 }
 
 /// Without those that only the installers of packages use, and without PostgreSQL's compiler for

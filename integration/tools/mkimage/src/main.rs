@@ -29,7 +29,8 @@ struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     push: Option<String>,
     /// Application to make an image of; its files and configuration are its own
-    #[arg(long, value_enum, conflicts_with_all = ["packages", "files", "entrypoint", "cmd", "env", "labels"])]
+    #[arg(long, value_enum)]
+    #[arg(conflicts_with_all = ["packages", "files", "entrypoint", "cmd", "env", "labels", "health_cmd"])]
     app: Option<App>,
     /// Debian package to unpack into a layer of its own; may be repeated
     #[arg(long = "package")]
@@ -49,6 +50,9 @@ struct Args {
     /// Label
     #[arg(long = "label", value_name = "K=V", value_parser = parse_label)]
     labels: Vec<(String, String)>,
+    /// Shell command that checks the container's health every second
+    #[arg(long, value_name = "COMMAND")]
+    health_cmd: Option<String>,
 }
 
 fn parse_file(text: &str) -> Result<(PathBuf, String), String> {
@@ -91,11 +95,13 @@ fn built(args: &Args) -> anyhow::Result<Image> {
         files.add_host(from, to)?;
     }
     layers.push(files);
+    let healthcheck = args.health_cmd.clone().map(|line| vec!["CMD-SHELL".into(), line]);
     let config = Config {
         entrypoint: args.entrypoint.clone(),
         cmd: args.cmd.clone(),
         env: args.env.clone(),
         labels: args.labels.iter().cloned().collect(),
+        healthcheck: healthcheck.unwrap_or_default(),
         ..Config::default()
     };
     Ok(Image::build(&args.name, &config, layers, args.layers)?)

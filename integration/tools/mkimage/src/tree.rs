@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
@@ -60,7 +60,7 @@ impl Tree {
     pub fn from_packages(packages: &[String], command: &[&str]) -> Result<Self, Error> {
         let what = packages.join(" ");
         let dir = tempfile::tempdir().map_err(Error::io("make a directory for", what))?;
-        let mut download = Command::new("apt-get");
+        let mut download = apt("apt-get");
         run(download.args(["download", "-q"]).args(packages).current_dir(dir.path()))?;
         let root = dir.path().join("root");
         let archives = fs::read_dir(dir.path()).map_err(Error::io("read", dir.path().display()))?;
@@ -69,6 +69,7 @@ impl Tree {
                 run(Command::new("dpkg-deb").arg("-x").arg(&archive).arg(&root))?;
             }
         }
+        restore_root_paths(&root).map_err(Error::io("rearrange", root.display()))?;
         if !command.is_empty() {
             run(Command::new("chroot").arg(&root).args(command))?;
         }
@@ -157,6 +158,28 @@ impl Tree {
     }
 }
 
+/// Puts busybox and the dynamic loader where programs look for them.
+///
+/// Since Debian 13, packages have all files below `/usr`, and expect `/bin` and `/lib` to be links.
+/// An image can't have those links: a directory of the same name in another layer would hide them.
+fn restore_root_paths(root: &Path) -> std::io::Result<()> {
+    let busybox = root.join("usr/bin/busybox");
+    if busybox.is_file() {
+        fs::create_dir_all(root.join("bin"))?;
+        fs::rename(busybox, root.join("bin/busybox"))?;
+    }
+    for folder in ["lib", "lib64"] {
+        for entry in fs::read_dir(root.join("usr").join(folder)).into_iter().flatten() {
+            let name = entry?.file_name();
+            if name.to_string_lossy().starts_with("ld-linux") {
+                fs::create_dir_all(root.join(folder))?;
+                symlink(Path::new("/usr").join(folder).join(&name), root.join(folder).join(&name))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 fn append(tar: &mut tar::Builder<Vec<u8>>, path: &str, node: &Node) -> std::io::Result<()> {
     let mut header = tar::Header::new_gnu();
     header.set_size(0);
@@ -177,6 +200,14 @@ fn append(tar: &mut tar::Builder<Vec<u8>>, path: &str, node: &Node) -> std::io::
             tar.append_link(&mut header, path, target)
         }
     }
+}
+
+/// A program of apt that ignores the installed packages, whose versions no source may offer.
+pub(crate) fn apt(program: &str) -> Command {
+    let mut command = Command::new(program);
+    // The host's cache must not be replaced by one without them.
+    command.args(["-o", "Dir::State::status=/dev/null", "-o", "Dir::Cache::pkgcache="]);
+    command
 }
 
 pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
