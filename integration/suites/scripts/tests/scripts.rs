@@ -130,6 +130,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
+    fn demo_on_debian_13_and_beside_docker() {
+        exec("integration/suites/demo/debian-13", &[]);
+    }
+
+    #[test]
     #[ignore = "needs root and Traefik"]
     fn django() {
         exec("integration/suites/django/test", &[]);
