@@ -300,13 +300,21 @@ pub(crate) fn first_device(root: &File) -> io::Result<Device> {
 
 /// Bytes of accepted writes that `statfs` still counts as free, for up to 30 s.
 pub(crate) fn pending_bytes(root: &File) -> io::Result<u64> {
+    let may_use = data_counter(root, "bytes_may_use")?;
+    Ok(may_use.saturating_add(data_counter(root, "bytes_reserved")?))
+}
+
+/// True while a chunk is read-only, as during its removal. `statfs` then counts all of it as used.
+pub(crate) fn is_removing_chunk(root: &File) -> io::Result<bool> {
+    // The counter always includes the superblocks, with 64 KiB each.
+    Ok(data_counter(root, "bytes_readonly")? > 1 << 20)
+}
+
+fn data_counter(root: &File, name: &str) -> io::Result<u64> {
     let mut info = FsInfo { devices: [0; 2], uuid: [0; 16], rest: [0; 124] };
     call(root, _IOR::<FsInfo>(MAGIC, 31), &mut info)?;
     let hex = format!("{:032x}", u128::from_be_bytes(info.uuid));
     let uuid = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
-    let read = |counter: &str| -> io::Result<u64> {
-        let number = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/data/{counter}"))?;
-        number.trim().parse().map_err(io::Error::other)
-    };
-    Ok(read("bytes_may_use")?.saturating_add(read("bytes_reserved")?))
+    let number = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/data/{name}"))?;
+    number.trim().parse().map_err(io::Error::other)
 }

@@ -143,10 +143,12 @@ impl Pool {
         loop {
             let is_cleaning = btrfs::is_cleaning(&root).map_err(Error::io(ACTION))?;
             btrfs::sync(&root).map_err(Error::io(ACTION))?;
-            if !is_cleaning || Instant::now() >= deadline {
+            // After that commit, the kernel starts to remove the chunks that have become empty.
+            std::thread::sleep(CLEANING_POLL);
+            let is_removing = btrfs::is_removing_chunk(&root).map_err(Error::io(ACTION))?;
+            if !(is_cleaning || is_removing) || Instant::now() >= deadline {
                 return Ok(());
             }
-            std::thread::sleep(CLEANING_POLL);
         }
     }
 
