@@ -1,4 +1,5 @@
-//! Faults. No drawn code is a known one, so each typed fault keeps all that was drawn.
+//! Faults. No drawn code is a known one, so each typed fault keeps all that was drawn. A known
+//! fault would replace its text with the one that its code and details give.
 
 use swarm_types::fault::*;
 
@@ -20,5 +21,5 @@ macro_rules! typed {
 
 typed! {
     CertificateFault ClusterBackupFault CopyFault HostFault NodeFault OperationFault OperationWarning
-    TaskWarning
+    RolloutFault TaskFault TaskWarning
 }

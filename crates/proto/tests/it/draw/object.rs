@@ -1,7 +1,6 @@
 //! Objects.
 
 use swarm_types::cdi::CdiDevice;
-use swarm_types::fault::{Output, RolloutFault, TaskFault};
 use swarm_types::history::*;
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
@@ -220,12 +219,6 @@ cases! {
         |_| Reason::VerdictDue, |_| Reason::StackStopped, |_| Reason::StackStarted,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
-    TaskFault [
-        |from| TaskFault::NonZeroExit { exit_code: from.draw(), access: None },
-        |from| TaskFault::Unhealthy { exit_code: from.draw(), output: Output(from.draw()), access: None },
-        |from| TaskFault::PortNotProbed { port: from.draw(), cause: from.draw() },
-        |from| TaskFault::NoAddress { network: from.draw(), subnets: from.draw() },
-    ]
     Interruption [|_| Interruption::Shutdown, |_| Interruption::Lease, |_| Interruption::Lost]
     RunOutcome [
         |_| RunOutcome::Succeeded, |_| RunOutcome::Failed, |_| RunOutcome::TimedOut,
@@ -305,12 +298,6 @@ cases! {
         |_| RolloutState::RolledBack,
         |_| RolloutState::Retained,
         |_| RolloutState::Cancelled,
-    ]
-    RolloutFault [
-        |from| RolloutFault::NewTaskFailed { task: from.draw(), unmet_constraint: from.draw(), cause: from.draw() },
-        |from| RolloutFault::TasksFailed { count: from.draw(), cause: from.draw() },
-        |from| RolloutFault::RollbackRefused { why: from.draw() },
-        |_| RolloutFault::RunTimedOut,
     ]
     RevisionKind [
         |_| RevisionKind::Release, |_| RevisionKind::Adjustment, |_| RevisionKind::Restart,
