@@ -206,27 +206,6 @@ async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn image_is_saved_and_read_despite_the_lock_of_a_former_owner() {
-    let fixture = Fixture::with_repository().await;
-    fixture.kill_backup().await;
-    let second = fixture.root.clone().writing_as("second");
-    second.claim().await.unwrap();
-    let locked = second.volume("pg");
-    let names = ["web:1".to_owned()];
-    let write = |mut pipe: Sender| async move { pipe.write_all(b"layers").await };
-
-    locked.save_image(&names, &fixture.cache, write).await.unwrap();
-
-    let all = locked.snapshots().await.unwrap();
-    let mut archive = [0; 6];
-    let (mut pipe, read) = locked.read_image(Snapshot::of_image(&all, "web:1").unwrap()).unwrap();
-    read.await.unwrap();
-    pipe.read_exact(&mut archive).await.unwrap();
-    assert_eq!((&archive, fixture.count("locks")), (b"layers", 1));
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
 async fn backup_to_an_unshared_folder_names_the_cause_and_writes_nothing() {
     let fixture = Fixture::new();
 
@@ -406,6 +385,28 @@ async fn start_seaweedfs(folder: PathBuf) -> (tokio::process::Child, u16) {
 
 mod long {
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn image_is_saved_and_read_despite_the_lock_of_a_former_owner() {
+        let fixture = Fixture::with_repository().await;
+        fixture.kill_backup().await;
+        let second = fixture.root.clone().writing_as("second");
+        second.claim().await.unwrap();
+        let locked = second.volume("pg");
+        let names = ["web:1".to_owned()];
+        let write = |mut pipe: Sender| async move { pipe.write_all(b"layers").await };
+
+        locked.save_image(&names, &fixture.cache, write).await.unwrap();
+
+        let all = locked.snapshots().await.unwrap();
+        let mut archive = [0; 6];
+        let (mut pipe, read) =
+            locked.read_image(Snapshot::of_image(&all, "web:1").unwrap()).unwrap();
+        read.await.unwrap();
+        pipe.read_exact(&mut archive).await.unwrap();
+        assert_eq!((&archive, fixture.count("locks")), (b"layers", 1));
+    }
 
     #[tokio::test]
     #[ignore = "needs `weed` of SeaweedFS on PATH: scripts/test s3"]

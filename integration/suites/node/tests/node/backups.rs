@@ -80,7 +80,7 @@ fn backup_into(node: &Node, key: &str, out: File) -> Ran {
 
 #[test]
 #[ignore = "needs root"]
-fn backup_restores_swarm_on_new_hosts() {
+fn story_backup_restores_swarm_on_new_hosts() {
     let dir = tempfile::tempdir().unwrap();
     let backup = path(dir.path(), "swarm.backup");
     let key = path(dir.path(), "key");

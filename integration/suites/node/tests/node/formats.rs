@@ -222,7 +222,7 @@ fn state_folder_and_context_of_each_release_are_read() {
 
 #[test]
 #[ignore = "needs root"]
-fn story_backup_of_each_release_is_restored() {
+fn backup_of_each_release_is_restored() {
     let scratch = tempfile::tempdir().unwrap();
     for release in releases(scratch.path()) {
         let (node, answers) = node_with(&release, &["backup", "passphrase"]);
