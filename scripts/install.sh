@@ -61,8 +61,10 @@ find_expected_version() {
     [ -n "$expected" ] || die "cannot tell which version to expect at $url: give --version"
 }
 
-# apt knows nothing of such a containerd, and would install Debian's beside it or over it.
-has_unpackaged_containerd() { has containerd && ! dpkg-query --search '*/bin/containerd' >/dev/null 2>&1; }
+# apt knows nothing of such a service, and would install Debian's beside it or over it. A mere program on PATH doesn't count.
+has_unpackaged_containerd() {
+    systemctl cat containerd.service >/dev/null 2>&1 && ! dpkg-query --search '*/bin/containerd' >/dev/null 2>&1
+}
 
 # find_host: sets `kind`, and `pattern` for the name of the file that this host needs.
 find_host() {
