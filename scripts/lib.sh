@@ -10,6 +10,8 @@ PROGRAM=${SWARM_PROGRAM:-$TARGET/debug/swarm}
 # The image of the builder, after `need_buildkit`. `testbed::builder_archive` has the same path.
 # shellcheck disable=SC2034 # not every script builds
 BUILDER_ARCHIVE=${XDG_CACHE_HOME:-~/.cache}/swarm-tests/buildkit.tar
+# The static busybox of images, after `need_busybox`.
+export BUSYBOX=${BUSYBOX:-/bin/busybox}
 # The proxy's default image. Tests load a stand-in under this name.
 # shellcheck disable=SC2034 # not every script has routes
 PROXY_IMAGE=traefik:v3.7.13
@@ -129,6 +131,17 @@ need_containerd() {
     need_server containerd containerd
 }
 
+# need_busybox: Debian's installer adds the package busybox, which conflicts with the static one.
+need_busybox() {
+    has_package busybox || { need_packages busybox-static; return; }
+    local dir=$TARGET/busybox
+    BUSYBOX=$dir/bin/busybox
+    [ ! -e "$BUSYBOX" ] || return 0
+    mkdir -p "$dir"
+    with_lists env --chdir "$dir" apt-get download -qq -o APT::Sandbox::User=root busybox-static
+    dpkg-deb --extract "$dir"/*.deb "$dir"
+}
+
 # need_sshd: the server does not start without its user.
 need_sshd() {
     need_packages openssh-client
@@ -139,8 +152,8 @@ need_sshd() {
 # need_runtime: the programs that run containers, make images, serve a registry, copy volumes and issue certificates.
 need_runtime() {
     need_root
-    need_packages apache2-utils busybox-static iproute2 nftables iptables rsync restic btrfs-progs xfsprogs sqlite3 \
-        openssl pebble python3
+    need_packages apache2-utils iproute2 nftables iptables rsync restic btrfs-progs xfsprogs sqlite3 openssl pebble python3
+    need_busybox
     need_containerd
     need_sshd
     need_server docker-registry docker-registry
@@ -151,7 +164,8 @@ need_etcd() { need_server etcd etcd-server; }
 
 # need_buildkit: makes $BUILDER_ARCHIVE, which a node must load before it builds.
 need_buildkit() {
-    need_packages busybox-static xz-utils
+    need_packages xz-utils
+    need_busybox
     need_containerd
     "$ROOT/scripts/buildkit"
 }

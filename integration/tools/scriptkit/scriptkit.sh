@@ -152,10 +152,10 @@ hub() {
 }
 
 # nginx_stand_in NAME ARCHIVE: a small image for pages that run nginx. BusyBox serves the same folder on the same port.
-# Needs the package busybox-static.
+# Call `need_busybox` first.
 nginx_stand_in() {
     local www=/usr/share/nginx/html
-    "${SWARM_VM_BUILT:-$TARGET/debug}/mkimage" --name "$1" --out "$2" --label "name=$1" --file /bin/busybox:/bin/busybox \
+    "${SWARM_VM_BUILT:-$TARGET/debug}/mkimage" --name "$1" --out "$2" --label "name=$1" --file "$BUSYBOX":/bin/busybox \
         --file "$ROOT/docs/examples/shop/page-1.html:$www/index.html" \
         --cmd /bin/busybox --cmd sh --cmd -c --cmd "trap exit TERM; httpd -f -h $www & wait"
 }

@@ -16,7 +16,7 @@ END
 make_version_images() {
     traefik_reporting 3.6.0 old:99 "$dir/old.tar"
     traefik_reporting "${PROXY_IMAGE#*:v}" 127.0.0.1:1/fixed:1 "$dir/fixed.tar"
-    image broken:1 --package busybox-static --file /bin/busybox:/usr/bin/traefik
+    image broken:1 --package busybox-static --file "$BUSYBOX":/usr/bin/traefik
 }
 
 format_proxies() { on m1 service ps swarm-proxy --filter desired-state=running --format "$1" | sort; }

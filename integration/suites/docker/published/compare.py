@@ -61,7 +61,7 @@ def make_image(name, services):
                 entry.type, entry.linkname = tarfile.SYMTYPE, link
             tar.addfile(entry, io.BytesIO(data))
 
-        add(".stand-in/busybox", Path("/bin/busybox").read_bytes())
+        add(".stand-in/busybox", Path(os.environ["BUSYBOX"]).read_bytes())
         for tool in TOOLS:
             add(f".stand-in/{tool}", link="busybox")
         for path in programs(services):

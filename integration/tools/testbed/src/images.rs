@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 
 use mkimage::{Config, Format, Image, Layers, Tree};
 
-/// Busybox with links for its applets: that of this host, else from the package archive.
+/// Busybox with links for its applets: the one that `BUSYBOX` names or that of this host, else
+/// from the package archive.
 ///
 /// # Panics
 ///
@@ -15,7 +16,8 @@ pub fn busybox_tree() -> Tree {
     static TREE: OnceLock<Tree> = OnceLock::new();
     let tree = TREE.get_or_init(|| {
         let mut tree = Tree::default();
-        let installed = std::path::Path::new("/bin/busybox");
+        let installed = env::var("BUSYBOX").unwrap_or_else(|_| "/bin/busybox".into());
+        let installed = std::path::Path::new(&installed);
         if installed.exists() && tree.add_host(installed, "/bin/busybox").is_ok() {
             return tree;
         }

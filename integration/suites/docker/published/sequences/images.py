@@ -4,6 +4,7 @@ import gzip
 import hashlib
 import io
 import json
+import os
 import platform
 import shutil
 import tarfile
@@ -13,7 +14,7 @@ from urllib.request import Request, urlopen
 
 REGISTRY = "127.0.0.1:5000"
 APP = Path(__file__).with_name("app")
-BUSYBOX = Path("/bin/busybox")
+BUSYBOX = Path(os.environ["BUSYBOX"])
 OCI = "application/vnd.oci.image"
 DOCKERFILE = 'FROM scratch\nCOPY root /\nCOPY version /\nENTRYPOINT ["/bin/app"]\n'
 

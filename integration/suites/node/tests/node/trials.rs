@@ -30,9 +30,9 @@ fn check_with(node: &Node, program: &str, text: &str) -> Command {
     command
 }
 
-/// Lets containerd run this script instead of runc.
+/// Lets containerd run this script instead of runc. Its own folder is the first on PATH, and is dropped.
 fn replace_runc(node: &Node, text: &str) -> PathBuf {
-    script(node.dir().join("c/bin/runc"), text)
+    script(node.dir().join("c/bin/runc"), &format!("PATH=${{PATH#*:}}; {text}"))
 }
 
 fn namespaces(node: &Node) -> String {
@@ -127,9 +127,9 @@ fn host_without_btrfs_passes_with_a_hint() {
 fn broken_runc_and_broken_init_are_named() {
     let node = Node::start();
     let refuse = r#"case "$*" in *" create "*) echo 'no cgroup for you' >&2; exit 1; esac
-                    exec /usr/sbin/runc "$@""#;
+                    exec runc "$@""#;
     let break_init = r#"exec unshare --mount sh -c \
-        'mount --bind /bin/false /usr/bin/tini-static && exec /usr/sbin/runc "$@"' sh "$@""#;
+        'mount --bind /bin/false /usr/bin/tini-static && exec runc "$@"' sh "$@""#;
     for (text, words) in [(refuse, ["a container does not run: "]), (break_init, ["tini-static"])] {
         replace_runc(&node, text);
 
@@ -155,14 +155,14 @@ fn hanging_check(node: &Node) -> Child {
     let started = node.dir().join("started");
     let hang = format!(
         r#"case "$*" in *" create "*) sed -i 's/read -r a/sleep 600; &/' config.json;;
-           *" start "*) touch {}; esac; exec /usr/sbin/runc "$@""#,
+           *" start "*) touch {}; esac; exec runc "$@""#,
         started.display()
     );
-    let runc = replace_runc(node, &hang);
+    replace_runc(node, &hang);
     let mut command = check_with(node, "restic", "exec sleep 600");
     let check = node.netns().run(|| command.stdout(Stdio::null()).spawn()).unwrap();
     until("the container starts", || fs::remove_file(&started).map_err(|why| why.to_string()));
-    script(runc, r#"exec /usr/sbin/runc "$@""#);
+    replace_runc(node, r#"exec runc "$@""#);
     assert!(node.dir().join("state/.swarm-check").exists());
     check
 }
