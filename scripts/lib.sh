@@ -1,6 +1,7 @@
 # Shared by the scripts beside it; sourced, never run.
 
 set -euo pipefail
+[ -z "${SWARM_PROGRAM:-}" ] || SWARM_PROGRAM=$(realpath -m "$SWARM_PROGRAM")
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$ROOT"
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
@@ -31,7 +32,10 @@ need_root() { [ "$(id -u)" = 0 ] || die "run this as root: it starts containerd 
 
 # need_rust: ends the script without Rust, which it does not install.
 need_rust() {
-    command -v cargo >/dev/null || die "cargo is missing: install Rust from https://rustup.rs, then run this again"
+    ! has cargo || return 0
+    [ -z "${SUDO_USER:-}" ] || die "sudo hides your Rust: run \`sudo env \"PATH=\$PATH\" RUSTUP_HOME=~/.rustup $0\`," \
+        "or install Rust for root from https://rustup.rs"
+    die "cargo is missing: install Rust from https://rustup.rs, then run this again"
 }
 
 # has_package PACKAGE
@@ -286,7 +290,7 @@ need_actionlint() {
 
 # need_linters: for the scripts in shell and Python.
 need_linters() {
-    need_packages git jq shellcheck
+    need_packages git shellcheck
     need_pypi ruff ruff ruff==0.17.8
 }
 
