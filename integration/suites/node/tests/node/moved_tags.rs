@@ -75,7 +75,7 @@ impl Rig {
 
 #[test]
 #[ignore = "needs root"]
-fn up_keeps_its_image_until_a_pull_changes_its_platform() {
+fn story_up_keeps_its_image_until_a_pull_changes_its_platform() {
     let mut rig = Rig::start();
     rig.push("1", "a");
     rig.write(&[("db", "")]);
