@@ -31,8 +31,9 @@
               set swarm_version to that for site.yml, and change versions with upgrade.yml
           when: swarm_node.LocalNodeState | default('inactive') != 'inactive'
 
+    # As has_unpackaged_containerd in install.sh.
     - name: Look for a containerd that is from no package
-      ansible.builtin.shell: command -v containerd && ! dpkg-query --search '*/bin/containerd'
+      ansible.builtin.shell: systemctl cat containerd.service && ! dpkg-query --search '*/bin/containerd'
       register: swarm_unpackaged
       changed_when: false
       failed_when: false
@@ -41,7 +42,7 @@
     - name: Refuse to install a second containerd
       ansible.builtin.fail:
         msg: >-
-          {{ swarm_unpackaged.stdout }} is from no package, so apt would install another containerd:
+          containerd.service is from no package, so apt would install another containerd:
           set up this host with `swarm node add` or install.sh, which use the existing one
       when: swarm_unpackaged.rc == 0
 
