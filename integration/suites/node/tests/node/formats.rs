@@ -202,7 +202,7 @@ fn gives(node: &Node, answers: &Value) {
 
 #[test]
 #[ignore = "needs root"]
-fn state_folder_and_context_of_each_release_are_read() {
+fn story_state_folder_and_context_of_each_release_are_read() {
     let scratch = tempfile::tempdir().unwrap();
     for release in releases(scratch.path()) {
         let (node, answers) = node_with(&release, &["state", "home"]);
