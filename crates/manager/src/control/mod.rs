@@ -45,6 +45,8 @@ use std::time::{Duration, Instant};
 
 use swarm_proto::field;
 use swarm_raft::{Lane, ProposeError};
+use swarm_state::Accepted;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::{Change, Expect, Group, RequestId};
 use tonic::{Request, Status};
 
@@ -108,11 +110,13 @@ impl Control {
         done.map_err(|error| self.with_names(&errors::not_proposed(&error)))
     }
 
-    /// Authorizes a group of changes, and proposes it.
+    /// Authorizes a group of changes, and proposes it. If it is accepted, this replica has applied it
+    /// too, so the response can be read from there.
     ///
     /// # Errors
     ///
     /// The caller lacks permission, or no leader was elected within 3 s. The state is unchanged.
+    /// `DeadlineExceeded` if this replica still lacks the applied group; clients then repeat the request.
     async fn propose(
         &self,
         request: RequestId,
@@ -125,17 +129,32 @@ impl Control {
         };
         self.keeps_newer_fields(&group).await?;
         group.changes.splice(..0, origin::change(&self.principal));
-        self.replicate(group).await
+        // The leader may stop replicating to a demoted manager before that has applied its demotion.
+        let demotes_itself = group.changes.iter().any(|change| {
+            matches!(change, Change::UpdateNode(node, spec)
+                if *node == self.core.node && spec.role == NodeRole::Worker)
+        });
+        let outcome = self.replicate(group).await?;
+        if let Ok(accepted) = &outcome
+            && self.core.raft.snapshot().applied() < accepted.version
+            && !demotes_itself
+        {
+            return Err(Status::deadline_exceeded(
+                "the change was applied, but this manager lags behind the leader and cannot show the \
+                 result: look it up on another manager",
+            ));
+        }
+        Ok(outcome.map(drop))
     }
 
     /// Writes a group to the log. Waits if the managers are electing a leader.
-    async fn replicate(&self, group: Group) -> Result<Result<(), ProposeError>, Status> {
+    async fn replicate(&self, group: Group) -> Result<Result<Accepted, ProposeError>, Status> {
         let group = Arc::new(group);
         let deadline = Instant::now() + PROPOSE_DEADLINE;
         loop {
             match self.core.raft.propose(Lane::Control, group.clone(), deadline).await {
                 Err(ProposeError::NotLeader { .. }) => {}
-                done => return Ok(done.map(drop)),
+                done => return Ok(done),
             }
             // A read waits for a leader, and its error distinguishes an election from a lost
             // quorum.

@@ -38,7 +38,7 @@ impl Control {
         let reason = Box::new(abort_reason(&error));
         let changes = vec![Change::Abort(reason.clone())];
         match self.replicate(Group { request, expect: Vec::new(), changes }).await? {
-            Ok(()) => Ok(()),
+            Ok(_) => Ok(()),
             // The stored message may be truncated.
             Err(ProposeError::Refused(Refusal::Aborted(first))) if first == reason => Err(error),
             Err(other) => Err(self.core.with_hostnames(&errors::not_proposed(&other))),

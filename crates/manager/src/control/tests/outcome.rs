@@ -5,6 +5,7 @@ use swarm_types::{Refusal, Service};
 use v1::control_server::Control as Api;
 
 use super::*;
+use crate::testing::many::Many;
 
 async fn call_create(control: &Control, id: RequestId) -> Result<(), Status> {
     let request_id = field::put_id(id);
@@ -69,6 +70,31 @@ async fn refusal_becomes_success_if_another_attempt_commits_first() {
     assert_eq!(web.id, field::put_id(request));
     assert_eq!(again.code(), Code::Aborted);
     assert!(again.message().starts_with("the change was applied"), "{again}");
+}
+
+#[tokio::test]
+async fn lagging_manager_says_that_the_change_was_applied() {
+    let mut many = Many::of(3).await;
+    let request = many.ids.draw();
+    let follower = many.follower().await.node;
+    let at = many.seats.iter().position(|seat| seat.node == follower).unwrap();
+    let lagging = many.seats.remove(at);
+    let control = lagging.control();
+    // Without its server, the follower still forwards proposals, but gets no entries.
+    lagging.manager.stop().await;
+
+    let error = call_create(&control, request).await.unwrap_err();
+
+    assert_eq!(error.code(), Code::DeadlineExceeded, "{error}");
+    assert!(
+        error.message().starts_with("the change was applied, but this manager lags"),
+        "{error}"
+    );
+    let leader = many.leader().await;
+    call_create(&leader.control(), request).await.unwrap();
+    assert_eq!(leader.snapshot().services().count(), 1);
+    lagging.raft.shutdown().await;
+    many.end().await;
 }
 
 #[tokio::test]
