@@ -12,7 +12,7 @@ use crate::{ComposeError, Dialect};
 ///
 /// Comments begin with `#`, values may be in quotes, and all but those in single quotes may use
 /// variables: those of `lookup`, then those of earlier lines. A key alone takes the value of
-/// `lookup`.
+/// `lookup`. Each line that uses an unset variable adds one of the `warnings`.
 ///
 /// # Errors
 ///
@@ -22,6 +22,7 @@ pub fn dotenv(
     file: &str,
     text: &[u8],
     lookup: &dyn Fn(&str) -> Option<String>,
+    warnings: &mut Vec<String>,
 ) -> Result<BTreeMap<String, String>, ComposeError> {
     let fail = |line: usize, reason: &str| ComposeError {
         file: file.to_owned(),
@@ -52,10 +53,18 @@ pub fn dotenv(
         let known = |name: &str| lookup(name).or_else(|| variables.get(name).cloned());
         let value = match value {
             Value::Literal(text) => text,
-            // No warning names an unset variable here: the name may be a part of a password.
             Value::Template(text) => {
-                interpolate::text(&text, &mut Variables::new(&known, Dialect::Compose))
-                    .map_err(|reason| fail(line, &reason))?
+                let mut used = Variables::new(&known, Dialect::Compose);
+                let value =
+                    interpolate::text(&text, &mut used).map_err(|reason| fail(line, &reason))?;
+                // The warning doesn't name the unset variable: it may be a part of a password.
+                if !used.unset.is_empty() {
+                    warnings.push(format!(
+                        "{file}:{line}: a `$` in the value of {key} names a variable that is not set, so \
+                         that part becomes empty; to keep it, put the value in single quotes"
+                    ));
+                }
+                value
             }
         };
         // Compose accepts a line such as `=====`, but no process can have a variable without a name.
@@ -175,9 +184,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn unset_variable_gets_a_warning_with_its_line_and_without_its_name() {
+        let text = b"A=1\nB=$A${X:-2}\nC=pa$sword\nD='pa$sword'\nE=pa$$sword";
+        let mut warnings = Vec::new();
+
+        let read = dotenv(BTreeMap::new(), ".env", text, &|_| None, &mut warnings).unwrap();
+
+        assert_eq!(read["C"], "pa");
+        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+        assert!(warning.starts_with(".env:3: ") && !warning.contains("sword"), "{warning}");
+    }
+
+    #[test]
     fn errors_name_the_line() {
         for (text, line) in [("A=1\nB!=2", 2), ("A=1\nB='x", 2), ("A B=1", 1), ("\n\nA=${", 3)] {
-            let error = dotenv(BTreeMap::new(), ".env", text.as_bytes(), &|_| None).unwrap_err();
+            let error =
+                dotenv(BTreeMap::new(), ".env", text.as_bytes(), &|_| None, &mut Vec::new())
+                    .unwrap_err();
             assert_eq!(error.position, Some((line, 1)), "{text:?}: {error}");
         }
     }

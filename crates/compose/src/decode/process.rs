@@ -20,7 +20,7 @@ pub(super) fn words(item: Item) -> Read<Vec<String>> {
 pub(super) fn environment(
     files: &[EnvFile],
     variables: Option<Item>,
-    context: &Context<'_>,
+    context: &mut Context<'_>,
 ) -> Read<BTreeMap<String, Option<String>>> {
     let own = variables.map(Item::pairs).transpose()?.unwrap_or_default();
     let mut read = BTreeMap::new();
@@ -37,7 +37,9 @@ pub(super) fn environment(
         if context.dialect == Dialect::Compose && !item.is_raw {
             // A file may use the variables of `environment` and of earlier files.
             let known = |name: &str| lookup(name).or_else(|| own.get(name).cloned().flatten());
-            let variables = dotenv::dotenv(read, &path, &text, &known);
+            let mut warnings = Vec::new();
+            let variables = dotenv::dotenv(read, &path, &text, &known, &mut warnings);
+            context.warnings.extend(warnings);
             read = variables.map_err(|error| item.at.path.fault(error.to_string()))?;
             continue;
         }

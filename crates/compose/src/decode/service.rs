@@ -38,7 +38,7 @@ pub(super) fn service(mut fields: Fields, context: &mut Context<'_>) -> Read<Ser
     Ok(service)
 }
 
-fn process_keys(from: &mut Fields, to: &mut Service, context: &Context<'_>) -> Read<()> {
+fn process_keys(from: &mut Fields, to: &mut Service, context: &mut Context<'_>) -> Read<()> {
     to.image = from.text("image")?;
     to.build = from.maybe("build", |item| super::build::build(item, context))?;
     to.command = from.read("command", process::words)?;

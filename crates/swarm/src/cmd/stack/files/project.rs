@@ -2,7 +2,7 @@
 //!
 //! `docs/reference/compose.md` lists each flag and variable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -141,8 +141,9 @@ impl ProjectArgs {
             env_files.extend(listed.split(',').filter(|it| !it.is_empty()).map(PathBuf::from));
         }
         let reads_dotenv = env_files.is_empty() && !it.is_on(DISABLE_ENV_FILE)?;
+        let mut warnings = Vec::new();
         for file in &env_files {
-            it.dotenv = variables_after(it.dotenv, file)?;
+            it.dotenv = variables_after(it.dotenv, file, &mut warnings)?;
         }
         let given_folder = self.project_directory.as_deref().map(std::path::absolute);
         let given_folder = given_folder.transpose().context("find the folder")?;
@@ -162,7 +163,7 @@ impl ProjectArgs {
             for folder in [Some(&start), default.as_ref()].into_iter().flatten() {
                 // A file without this variable may belong to another program, and have another syntax.
                 if has_text(&it, &folder.join(DOTENV), FILE) {
-                    let variables = it.dotenv_of(folder)?;
+                    let variables = it.dotenv_of(folder, &mut warnings)?;
                     if variables.contains_key(FILE) {
                         it.dotenv = variables;
                         break;
@@ -177,9 +178,8 @@ impl ProjectArgs {
             self.files.clone()
         };
         it.folder = given_folder.map_or_else(|| folder(&it.files), Ok)?;
-        let mut warnings = Vec::new();
         if reads_dotenv {
-            let mut own = it.dotenv_of(&it.folder)?;
+            let mut own = it.dotenv_of(&it.folder, &mut warnings)?;
             own.append(&mut it.dotenv);
             it.dotenv = own;
             // Compose 2.26 does not read this file, but Compose 5 does.
@@ -192,6 +192,9 @@ impl ProjectArgs {
                 ));
             }
         }
+        // A `.env` may have been read twice.
+        let mut seen = BTreeSet::new();
+        warnings.retain(|it| seen.insert(it.clone()));
         warnings.extend(it.ignored_variables());
         Ok((it, warnings))
     }
@@ -238,7 +241,7 @@ impl Environment {
     /// itself. Those of a `.env` that the project does not use become empty.
     pub(crate) fn exported(&self) -> BTreeMap<OsString, String> {
         // The program reports an invalid file itself.
-        let unused = self.dotenv_of(&self.folder).unwrap_or_default();
+        let unused = self.dotenv_of(&self.folder, &mut Vec::new()).unwrap_or_default();
         let names = unused.keys().chain(self.dotenv.keys()).map(String::as_str);
         let names = names.filter(|name| std::env::var_os(name).is_none()).chain([PROJECT_NAME]);
         names.map(|name| (name.into(), self.variable(name).unwrap_or_default())).collect()
@@ -269,14 +272,24 @@ impl Environment {
     }
 
     /// The variables in the `.env` of a folder, if it has one.
-    fn dotenv_of(&self, folder: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    fn dotenv_of(
+        &self,
+        folder: &Path,
+        warnings: &mut Vec<String>,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
         let file = folder.join(DOTENV);
         // Python's virtual environments are often folders of this name.
         if file.is_dir() || file.try_exists().is_ok_and(|exists| !exists) {
             return Ok(BTreeMap::new());
         }
         let text = self.read(&file).with_context(|| format!("read {}", file.display()))?;
-        Ok(dotenv(BTreeMap::new(), &file.to_string_lossy(), &text, &|name| self.variable(name))?)
+        Ok(dotenv(
+            BTreeMap::new(),
+            &file.to_string_lossy(),
+            &text,
+            &|name| self.variable(name),
+            warnings,
+        )?)
     }
 
     /// A warning for each variable of Compose that is set but has no effect.
@@ -295,10 +308,11 @@ impl Environment {
 fn variables_after(
     earlier: BTreeMap<String, String>,
     file: &Path,
+    warnings: &mut Vec<String>,
 ) -> anyhow::Result<BTreeMap<String, String>> {
     let text = File::open(file).and_then(limited);
     let text = text.with_context(|| format!("read the env file {}", file.display()))?;
-    Ok(dotenv(earlier, &file.to_string_lossy(), &text, &|name| std::env::var(name).ok())?)
+    Ok(dotenv(earlier, &file.to_string_lossy(), &text, &|name| std::env::var(name).ok(), warnings)?)
 }
 
 fn has_text(host: &Environment, file: &Path, text: &str) -> bool {
