@@ -12,6 +12,7 @@ use futures::future::join_all;
 use futures::stream::iter;
 use swarm_runtime::{ContainerState, Error, Runtime, Status};
 use swarm_types::TaskId;
+use swarm_types::defaults::NO_STOP_TIMEOUT;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use tokio::sync::watch;
@@ -25,6 +26,8 @@ use crate::{AgentState, LocalTask};
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the managers may take to end the tasks.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
+/// The grace period of a container that has no limit.
+const UNLIMITED_GRACE: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of containers that are stopped in parallel.
 const AT_ONCE: usize = 256;
 
@@ -99,7 +102,7 @@ pub async fn stop_containers(runtime: &Runtime) -> Result<usize, Error> {
             runtime.resume(&id).await?;
         }
         if is_live(status) {
-            runtime.stop(&id, None, grace(&labels)).await?;
+            runtime.stop(&id, None, finite(grace(&labels))).await?;
         }
         // Without the mark, a stored exit code would count as the program's own.
         marked?;
@@ -125,6 +128,11 @@ pub async fn stop_containers(runtime: &Runtime) -> Result<usize, Error> {
     let stopped: Vec<Vec<Result<(), Error>>> =
         iter(stops).buffer_unordered(AT_ONCE).collect().await;
     stopped.into_iter().flatten().collect::<Result<(), Error>>().map(|()| count)
+}
+
+/// A container with `--stop-timeout -1` must not keep its host from shutting down.
+fn finite(grace: Duration) -> Duration {
+    if grace < NO_STOP_TIMEOUT { grace } else { UNLIMITED_GRACE }
 }
 
 /// The first primary of a container, or else its own id, and its turn to stop. That primary has turn 0.

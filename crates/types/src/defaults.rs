@@ -29,6 +29,8 @@ use crate::spec::task::{RestartCondition, RestartPolicy};
 pub const CLUSTER_NAME: &str = "default";
 /// Time between stop signal and SIGKILL.
 pub const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// The grace period of a container with Docker's stop timeout -1, which waits without a limit.
+pub const NO_STOP_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
 /// Service label that sets the shutdown delay, for tools without a flag for it.
 pub const SHUTDOWN_DELAY_LABEL: &str = "swarm.shutdown-delay";
 /// Service label that sets the time after which a disconnected node stops the task.

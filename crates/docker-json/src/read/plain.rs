@@ -8,7 +8,9 @@ use swarm_proto::v1::host_options::Paths;
 use swarm_proto::v1::mount_notation::Form;
 use swarm_proto::v1::{ContainerSettings, HostOptions, MountNotation, Notation, TerminalSize};
 use swarm_types::cdi::DeviceRequest;
-use swarm_types::defaults::{MASKED_PATHS, READ_ONLY_PATHS, SHM_SIZE_BYTES, STOP_GRACE_PERIOD};
+use swarm_types::defaults::{
+    MASKED_PATHS, NO_STOP_TIMEOUT, READ_ONLY_PATHS, SHM_SIZE_BYTES, STOP_GRACE_PERIOD,
+};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{ContainerSpec, Device, DnsConfig, Ulimit};
 use swarm_types::spec::mount::Mount;
@@ -21,9 +23,6 @@ use super::mount::mount;
 use super::plain_limits::{cgroup, refuse_unsupported, resources, restart};
 use super::plain_network::{networks, ports};
 use crate::schema::{Config, Create, HostConfig, Words, decode_noting_unknown};
-
-/// The grace period that stands for a `StopTimeout` of -1.
-pub(crate) const NO_STOP_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
 
 type Result<T> = std::result::Result<T, ReadError>;
 

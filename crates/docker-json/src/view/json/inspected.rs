@@ -3,10 +3,10 @@
 use swarm_client::LocalTask;
 use swarm_proto::v1::container_health;
 use swarm_types::Timestamp;
+use swarm_types::defaults::NO_STOP_TIMEOUT;
 
 use super::instance::{container_state, exit_code, health};
 use super::{Instance, Surroundings};
-use crate::read::NO_STOP_TIMEOUT;
 use crate::schema::{Config, Container, Empty, GraphDriver, Health, Probe, State, Time, Words};
 
 /// Docker's name for containerd's snapshotter.
