@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{self, DirEntry, File, Metadata};
+use std::fs::{self, DirEntry, File};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -19,7 +19,8 @@ use crate::patterns::{self, Patterns};
 const MAX_LINK_DEPTH: u32 = 40;
 /// Wildcards over links that form a cycle can lead to any number of paths.
 const MAX_FOLLOWED_PATHS: usize = 100_000;
-const MILLISECOND_NS: i64 = 1_000_000;
+/// An editor renames a file soon after it has written it, which changes its status again. In nanoseconds.
+const SAVE_TIME_NS: u64 = 250_000_000;
 
 /// A folder, without the files that its `.dockerignore` names. Those never leave this machine.
 #[derive(Clone, Debug)]
@@ -87,6 +88,34 @@ impl Context {
             self.visit(&path, &entry, &selection, &mut entries)?;
         }
         Ok(entries)
+    }
+
+    /// Passes the files whose modification time was set, as by `tar` or `touch -r`, to `found`. Each has the
+    /// time of its last status change, in nanoseconds since the Unix epoch.
+    ///
+    /// BuildKit takes a file with the same size and modification time for unchanged, so it would miss an edit of
+    /// such a file. No program can set the time of a status change. So the builder's copy of the context is
+    /// safe to use again while this list stays the same.
+    pub fn backdated_files(&self, found: &mut dyn FnMut(&Path, i64)) {
+        let mut folders = vec![PathBuf::new()];
+        while let Some(folder) = folders.pop() {
+            // The transfer reports an unreadable folder, if the build needs it.
+            for (path, entry) in self.children(&folder).into_iter().flatten() {
+                let Ok(kind) = entry.file_type() else { continue };
+                if kind.is_dir() && !self.ignored.matches_all_below(&path) {
+                    folders.push(path);
+                } else if kind.is_file()
+                    && !self.ignored.matches(&path)
+                    && let Ok(metadata) = entry.metadata()
+                {
+                    let modified = nanos(metadata.mtime(), metadata.mtime_nsec());
+                    let changed = nanos(metadata.ctime(), metadata.ctime_nsec());
+                    if changed.abs_diff(modified) > SAVE_TIME_NS {
+                        found(&path, changed);
+                    }
+                }
+            }
+        }
     }
 
     /// Opens a listed file, unless something else has taken its place.
@@ -202,7 +231,7 @@ fn stat(path: &Path, entry: &DirEntry) -> io::Result<Option<Stat>> {
         path: path.as_os_str().as_bytes().to_vec(),
         mode: special.fold(metadata.mode() & 0o777, |mode, (_, bit)| mode | bit),
         size: metadata.len(),
-        modified_ns: modified_ns(&metadata),
+        modified_ns: nanos(metadata.mtime(), metadata.mtime_nsec()),
         link_target: Vec::new(),
     };
     if metadata.is_dir() {
@@ -218,18 +247,8 @@ fn stat(path: &Path, entry: &DirEntry) -> io::Result<Option<Stat>> {
     Ok(Some(stat))
 }
 
-/// BuildKit takes a file with the same size and modification time for unchanged, so it would miss an edit in a
-/// tree with fixed times. No program can set the time of the last status change. If that differs, it replaces
-/// the digits below the millisecond. Layers and cache keys contain neither.
-fn modified_ns(metadata: &Metadata) -> i64 {
-    let join = |seconds: i64, ns: i64| seconds.saturating_mul(1_000_000_000).saturating_add(ns);
-    let modified = join(metadata.mtime(), metadata.mtime_nsec());
-    let changed = join(metadata.ctime(), metadata.ctime_nsec());
-    if modified == changed {
-        return modified;
-    }
-    let mark = (changed / MILLISECOND_NS).rem_euclid(MILLISECOND_NS);
-    (modified / MILLISECOND_NS * MILLISECOND_NS).saturating_add(mark)
+fn nanos(seconds: i64, ns: i64) -> i64 {
+    seconds.saturating_mul(1_000_000_000).saturating_add(ns)
 }
 
 #[cfg(test)]

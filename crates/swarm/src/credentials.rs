@@ -78,19 +78,42 @@ struct Answer {
 /// When the image's name or the file is malformed.
 pub(crate) async fn of_image(image: &str) -> anyhow::Result<Sensitive> {
     let image: ImageRef = image.parse().with_context(|| format!("image name {image:?}"))?;
-    let Some(path) = output::config_path() else { return Ok(Sensitive::default()) };
+    of_registry(image.domain()).await
+}
+
+/// As [`of_image`], for each registry that the file names, by `HOST[:PORT]` or `docker.io`.
+///
+/// # Errors
+///
+/// When the file is malformed.
+pub(crate) async fn all() -> anyhow::Result<BTreeMap<String, Sensitive>> {
+    let config = read_config()?;
+    let mut all = BTreeMap::new();
+    for key in config.auths.keys().chain(config.cred_helpers.keys()) {
+        let domain = if host(key) == host(HUB) { "docker.io" } else { host(key) };
+        if !all.contains_key(domain) {
+            all.insert(domain.to_owned(), of_registry(domain).await?);
+        }
+    }
+    Ok(all)
+}
+
+fn read_config() -> anyhow::Result<Config> {
+    let Some(path) = output::config_path() else { return Ok(Config::default()) };
     let text = match std::fs::read(&path) {
         Ok(text) => Zeroizing::new(text),
-        Err(why) if why.kind() == std::io::ErrorKind::NotFound => return Ok(Sensitive::default()),
+        Err(why) if why.kind() == std::io::ErrorKind::NotFound => return Ok(Config::default()),
         Err(why) => return Err(why).with_context(|| format!("read {}", path.display())),
     };
     // Serde's message may quote the file, and with it a secret.
-    let config = serde_json::from_slice(&text);
-    let config: Config = match config {
-        Ok(config) => config,
+    match serde_json::from_slice(&text) {
+        Ok(config) => Ok(config),
         Err(why) => bail!("{} line {}: not a valid Docker config file", path.display(), why.line()),
-    };
-    let entry = find(config, image.domain()).await;
+    }
+}
+
+async fn of_registry(domain: &str) -> anyhow::Result<Sensitive> {
+    let entry = find(read_config()?, domain).await;
     if entry == Entry::default() {
         return Ok(Sensitive::default());
     }

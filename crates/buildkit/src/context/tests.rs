@@ -87,24 +87,29 @@ fn malformed_pattern_is_refused() {
 }
 
 #[test]
-fn edit_that_keeps_size_and_time_changes_the_listed_nanoseconds() {
+fn edit_that_keeps_size_and_time_is_noticed_and_the_listed_time_stays_exact() {
     let dir = tempfile::tempdir().unwrap();
     let context = Context::new(dir.path(), None).unwrap();
-    let listed = || context.list(Selection::default()).unwrap()[0].modified_ns;
+    let backdated = || {
+        let mut all = Vec::new();
+        context.backdated_files(&mut |path, changed| all.push((path.to_owned(), changed)));
+        all
+    };
     let write = |text: &str| {
         let path = dir.path().join("file");
         fs::write(&path, text).unwrap();
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(7);
         File::open(&path).unwrap().set_modified(time).unwrap();
-        fs::metadata(path).unwrap().ctime_nsec() / MILLISECOND_NS
+        fs::metadata(path).unwrap().ctime_nsec()
     };
     let written_at = write("one");
-    let before = listed();
-    assert_eq!(listed(), before);
+    let before = backdated();
+    fs::write(dir.path().join("ordinary"), "edit").unwrap();
+    assert_eq!(backdated(), before);
 
     // The kernel's clock for files advances in steps.
     while write("two") == written_at {}
 
-    assert_ne!(listed(), before);
-    assert_eq!(listed() / MILLISECOND_NS, 7000);
+    assert_ne!(backdated(), before);
+    assert_eq!(context.list(Selection::default()).unwrap()[0].modified_ns, 7_000_000_000);
 }

@@ -80,7 +80,10 @@ pub(super) fn command(options: &BuildOptions, socket: &str, gateway: Ipv4Addr) -
     all.extend(options.cache_from.iter().map(|it| format!("--import-cache={}", cache(it))));
     all.extend(options.cache_to.iter().map(|it| format!("--export-cache={}", cache(it))));
     all.extend((options.network == "host").then(|| "--allow=network.host".into()));
-    all.extend(frontend_options(options, gateway).into_iter().map(|it| format!("--opt={it}")));
+    for option in frontend_options(options, gateway) {
+        // Newer versions of `buildctl` trim the word with a flag, but not a value that follows it.
+        all.extend(["--opt".to_owned(), option]);
+    }
     all
 }
 

@@ -27,8 +27,9 @@ pub(super) async fn build(
     // A missing secret of the last build stops the command before the first one.
     let mut requests = Vec::new();
     for target in targets {
-        let options = options(stack, target, inputs).await.with_context(|| failed(target))?;
+        let mut options = options(stack, target, inputs).await.with_context(|| failed(target))?;
         let session = session(target, &options, inputs).await.with_context(|| failed(target))?;
+        options.session_key = session_key(target, &session);
         requests.push((options, session));
     }
     let mut built = Vec::<(&Target, String)>::new();
@@ -39,6 +40,12 @@ pub(super) async fn build(
             options.pinned_images.extend(earlier.map(|it| (base.to_string(), it.1.clone())));
         }
         out.note(format_args!("Building {}", target.service));
+        if target.folder.is_none() && !options.logins.is_empty() {
+            let registries = Vec::from_iter(options.logins.keys().map(String::as_str)).join(", ");
+            out.note(format_args!(
+                "Its context is a URL, so the node gets your logins for {registries}"
+            ));
+        }
         let digest = run(options, session, client, out).await.with_context(|| failed(target));
         let digest = digest.map_err(credentials::explain)?;
         digests.extend(target.images.iter().map(|image| (image.clone(), digest.clone())));
@@ -56,7 +63,6 @@ async fn options(
         stack: stack.to_owned(),
         tags: target.tags().cloned().collect(),
         dockerfile_text: target.dockerfile.clone(),
-        session_key: session_key(target),
         ..target.definition.options(inputs)?
     };
     for (name, source) in target.contexts.clone() {
@@ -78,13 +84,24 @@ async fn options(
             options.logins.insert(image.domain().to_owned(), (&login).into());
         }
     }
+    // The Dockerfile of a Git context is unknown here, so its base images may be in any registry.
+    if target.folder.is_none() {
+        for (registry, login) in credentials::all().await? {
+            options.logins.entry(registry).or_insert_with(|| (&login).into());
+        }
+    }
     Ok(options)
 }
 
 /// The builder removes the files that a build does not use from its copy, so each image gets its own copy.
-fn session_key(target: &Target) -> String {
-    let sources = format!("{:?}", (&target.images, &target.folder, &target.contexts));
-    Sha256::digest(sources).into_iter().fold(String::new(), |key, byte| format!("{key}{byte:02x}"))
+/// An edit that the builder could miss gives it a new one.
+fn session_key(target: &Target, session: &Session) -> String {
+    let mut hash = Sha256::new();
+    hash.update(format!("{:?}", (&target.images, &target.folder, &target.contexts)));
+    for context in session.contexts.values() {
+        context.backdated_files(&mut |path, changed| hash.update(format!("{path:?} {changed}")));
+    }
+    hash.finalize().into_iter().fold(String::new(), |key, byte| format!("{key}{byte:02x}"))
 }
 
 /// The folders and agents that the service's `build` names.

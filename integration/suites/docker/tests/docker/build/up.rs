@@ -9,7 +9,7 @@ use node_test::{program, until};
 use testbed::{Front, Registry};
 
 use super::builder::BUILDS;
-use super::{Rig, assert_fails_with, run, write};
+use super::{Rig, SLEEPER, assert_fails_with, run, write};
 
 const COMPOSE: &str = r#"
 name: shop
@@ -193,6 +193,24 @@ fn edit_that_keeps_size_and_time_is_built() {
 
         assert_eq!(rig.result("shop-app"), word);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn steps_see_exact_file_times_and_arguments() {
+    let rig = Rig::start(&[]);
+    rig.project("ARG A\nCOPY input /\nRUN echo \"$(stat -c %y /input) [$A]\" >/out");
+    let build = "{context: ., args: {A: 'a '}}";
+    rig.write(
+        "compose.yaml",
+        &format!("name: shop\nservices: {{app: {{build: {build}, {SLEEPER}}}}}"),
+    );
+    rig.write("input", "");
+    let _ = run(Command::new("touch").args(["-d@1000", "input"]).current_dir(&rig.dir)).ok();
+
+    rig.ok(BUILDS[2]);
+
+    assert_eq!(rig.result("shop-app"), "1970-01-01 00:16:40.000000000 +0000 [a ]");
 }
 
 #[test]
