@@ -148,13 +148,19 @@ pub(crate) fn stop_fault(service: &Service) -> Option<RouteFault> {
 }
 
 /// Adds the route's request counts to its status.
-pub fn add_requests(route: &mut RouteStatus, history: &RequestHistory, now: ClusterTime) {
+pub fn add_requests(
+    view: &Snapshot,
+    route: &mut RouteStatus,
+    history: &RequestHistory,
+    now: ClusterTime,
+) {
     let key = (route.service, route.address.clone());
     route.requests = history.last_minute(&key, now);
-    if let Some(tally) = history.failing(&key, now).filter(|_| route.waits_for.is_none()) {
-        route
-            .faults
-            .insert(0, RouteFault::RequestsFail { errors: tally.errors, requests: tally.requests });
+    if route.waits_for.is_none()
+        && let Some(service) = view.service(&route.service)
+        && let Some(fault) = history.fault(service, &route.address, now)
+    {
+        route.faults.insert(0, fault);
         route.is_failing = true;
     }
 }

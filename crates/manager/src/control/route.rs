@@ -18,7 +18,7 @@ impl Control {
         let mut routes = route_statuses(&view.snapshot, Timestamp::now());
         let history = self.core.requests.history();
         let now = self.core.raft.now();
-        routes.iter_mut().for_each(|route| add_requests(route, &history, now));
+        routes.iter_mut().for_each(|route| add_requests(&view.snapshot, route, &history, now));
         Ok(v1::ListRoutesResponse {
             routes: routes.iter().map(Into::into).collect(),
             internal_root: root.map(|it| it.chain.clone()).unwrap_or_default(),

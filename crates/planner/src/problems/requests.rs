@@ -3,6 +3,7 @@
 use swarm_state::Snapshot;
 use swarm_types::fault::RouteFault;
 use swarm_types::problem::{Problem, ProblemKind};
+use swarm_types::route::RESPONSE_TIMEOUT_LABEL;
 
 use super::observations::Observations;
 use super::services::closed_route;
@@ -13,13 +14,19 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
     let failing = view.routes().filter_map(|(service, route)| {
         let address = route.address();
         let name = &service.spec.annotations.name;
-        let tally = observed.requests.failing(&(service.id, address.clone()), observed.now)?;
-        let why = RouteFault::RequestsFail { errors: tally.errors, requests: tally.requests };
+        let why = observed.requests.fault(service, &address, observed.now)?;
+        let advice = match why {
+            RouteFault::RequestsTimeOut { .. } => format!(
+                "for long polls or slow pages, raise the label {RESPONSE_TIMEOUT_LABEL}; if the service \
+                 hangs, see `swarm service logs {name}`"
+            ),
+            _ => format!("see `swarm service logs {name}`"),
+        };
         let text = format!("https://{address} of service {name} fails: {why}");
         let fault = service_fault(service, ProblemKind::RouteFailing, &text).with_fault(&why);
         let problem = Problem {
             key: format!("route/{address}"),
-            advice: format!("see `swarm service logs {name}`"),
+            advice,
             cause: Some(closed_route(view, service).map_or(fault.key, |it| it.key)),
             ..fault
         };

@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use swarm_types::fault::RouteFault;
+use swarm_types::proxy::RESPONSE_TIMEOUT;
 use swarm_types::route::requests::{ErrorLimit, RequestCounts, Tally};
 use swarm_types::{ClusterTime, Service, ServiceId};
 
@@ -79,14 +81,33 @@ impl RequestHistory {
     }
 
     /// The last requests of a route, if most of them have failed and the newest still have errors.
-    pub(crate) fn failing(&self, route: &(ServiceId, String), now: ClusterTime) -> Option<Tally> {
+    fn failing(&self, route: &(ServiceId, String), now: ClusterTime) -> Option<RequestCounts> {
         let series = self.routes.get(route)?;
         let samples = series.samples.iter().take_while(|(at, _)| now.since(*at) <= RETENTION);
         let newest = first_requests(samples, MIN_FAILING);
-        let recent = series.since(now.before(FAILING_WINDOW)).tally;
-        let judged = if recent.requests < MIN_FAILING { newest } else { recent };
-        let is_failing = judged.error_rate() > 0.5 && newest.errors > 0;
-        (judged.requests >= MIN_FAILING && is_failing).then_some(judged)
+        let recent = series.since(now.before(FAILING_WINDOW));
+        let judged = if recent.tally.requests < MIN_FAILING { newest } else { recent };
+        let is_failing = judged.tally.error_rate() > 0.5 && newest.tally.errors > 0;
+        (judged.tally.requests >= MIN_FAILING && is_failing).then_some(judged)
+    }
+
+    /// Why the service's route with that address is [failing](Self::failing); `None` if it isn't.
+    pub(crate) fn fault(
+        &self,
+        service: &Service,
+        address: &str,
+        now: ClusterTime,
+    ) -> Option<RouteFault> {
+        let counts = self.failing(&(service.id, address.to_owned()), now)?;
+        let Tally { requests, errors } = counts.tally;
+        let timeouts = counts.timeouts.min(errors);
+        let limit = service.spec.annotations.fields.route_options.response_timeout;
+        let limit = limit.unwrap_or(RESPONSE_TIMEOUT);
+        // Without a limit, a 504 comes from the service, or means that its node doesn't answer.
+        if timeouts > errors / 2 && !limit.is_zero() {
+            return Some(RouteFault::RequestsTimeOut { timeouts, requests, limit });
+        }
+        Some(RouteFault::RequestsFail { errors, requests })
     }
 
     /// The requests to all routes of a service from that time on.
@@ -102,7 +123,7 @@ impl RequestHistory {
         // Always include a few steps, so that every route and proxy is represented.
         let recent = samples.iter().take_while(|(at, _)| end.since(*at) <= 3 * STEP);
         let recent = recent.fold(Tally::default(), |sum, (_, it)| sum.plus(it.tally));
-        first_requests(samples.into_iter(), wanted.max(recent.requests))
+        first_requests(samples.into_iter(), wanted.max(recent.requests)).tally
     }
 
     /// Leaves out redirected names, whose requests reach no task.
@@ -130,12 +151,12 @@ impl Series {
 fn first_requests<'s>(
     mut samples: impl Iterator<Item = &'s (ClusterTime, RequestCounts)>,
     wanted: u64,
-) -> Tally {
-    let mut sum = Tally::default();
-    while sum.requests < wanted
+) -> RequestCounts {
+    let mut sum = RequestCounts::default();
+    while sum.tally.requests < wanted
         && let Some((_, counts)) = samples.next()
     {
-        sum = sum.plus(counts.tally);
+        sum.merge(counts);
     }
     sum
 }

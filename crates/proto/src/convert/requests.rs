@@ -16,7 +16,7 @@ impl From<&RequestCounts> for v1::RequestCounts {
     fn from(it: &RequestCounts) -> Self {
         let tally = filled::enc(&it.tally);
         let latency = it.latency.to_vec();
-        Self { tally, latency, latency_sum_us: it.latency_sum_us }
+        Self { tally, latency, latency_sum_us: it.latency_sum_us, timeouts: it.timeouts }
     }
 }
 
@@ -27,6 +27,11 @@ impl TryFrom<v1::RequestCounts> for RequestCounts {
     fn try_from(it: v1::RequestCounts) -> Result<Self, DecodeError> {
         let histogram = it.latency.try_into().map(|latency| (latency, it.latency_sum_us));
         let (latency, latency_sum_us) = histogram.unwrap_or_default();
-        Ok(Self { tally: filled::dec(it.tally, "tally")?, latency, latency_sum_us })
+        Ok(Self {
+            tally: filled::dec(it.tally, "tally")?,
+            latency,
+            latency_sum_us,
+            timeouts: it.timeouts,
+        })
     }
 }

@@ -7,7 +7,7 @@ use super::words::{in_words, unless_advised};
 use super::{Fault, Output};
 use crate::proxy;
 use crate::route::requests::Tally;
-use crate::route::{LABEL, PORT_LABEL};
+use crate::route::{LABEL, PORT_LABEL, RESPONSE_TIMEOUT_LABEL};
 
 const SKIP_CHECK: &str =
     "If the name works only from outside, as behind NAT, run `swarm update --acme-skip-check`";
@@ -60,6 +60,14 @@ faults! {
         /// Most recent requests to the route failed.
         RequestsFail "route_requests_fail" { errors: u64, requests: u64 }
             => format!("{} got a 5xx or no answer", Tally { requests: *requests, errors: *errors });
+        /// Most recent requests to the route failed, mainly with 504. The proxy gives that answer if a task
+        /// doesn't begin its response within `limit`, as in a long poll.
+        RequestsTimeOut "route_requests_time_out" { timeouts: u64, requests: u64, limit: Duration }
+            => format!(
+                "{} got 504, the proxy's answer if a response doesn't begin within {limit:?}",
+                Tally { requests: *requests, errors: *timeouts }
+            ),
+            format!("for long polls or slow pages, raise the label {RESPONSE_TIMEOUT_LABEL}");
         /// The host name has never had a certificate.
         NoCertificate "certificate_missing" { host: String, cause: Option<Box<CertificateFault>> }
             => format!("{host} has no certificate");

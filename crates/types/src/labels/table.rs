@@ -260,7 +260,7 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| set(&mut route_options(it)?.sticky, text.parse().ok()),
     },
     Label {
-        key: "swarm.https.response-timeout",
+        key: route::RESPONSE_TIMEOUT_LABEL,
         kinds: &[Service],
         value: "a duration such as 5m, or 0s for no limit",
         field: "route_options.response_timeout",

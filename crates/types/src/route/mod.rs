@@ -18,7 +18,9 @@ mod router_name;
 use std::collections::BTreeSet;
 
 pub use self::host_name::{HostName, InvalidHostName};
-pub use self::options::{BASIC_AUTH_LABEL, FORWARD_AUTH_LABEL, ForwardAuth, RouteOptions};
+pub use self::options::{
+    BASIC_AUTH_LABEL, FORWARD_AUTH_LABEL, ForwardAuth, RESPONSE_TIMEOUT_LABEL, RouteOptions,
+};
 pub use self::router_name::{router_name, router_prefix};
 use crate::fault::RouteFault;
 use crate::object::certificate::CertificateSource;

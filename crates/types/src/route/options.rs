@@ -14,6 +14,8 @@ use crate::names::is_compose_name;
 pub const BASIC_AUTH_LABEL: &str = "swarm.https.basic-auth";
 /// Label of a service: `SERVICE` or `SERVICE/PATH`, which authorizes each request.
 pub const FORWARD_AUTH_LABEL: &str = "swarm.https.forward-auth";
+/// Label of a service: how long a task may take to begin its response.
+pub const RESPONSE_TIMEOUT_LABEL: &str = "swarm.https.response-timeout";
 
 /// Maximum number of address ranges in one list.
 pub(crate) const MAX_RANGES: usize = 200;

@@ -68,6 +68,8 @@ pub struct RequestCounts {
     pub latency: [u64; LATENCY_BOUNDS_MS.len() + 1],
     /// The time of all timed requests, in microseconds.
     pub latency_sum_us: u64,
+    /// Answers with the status 504.
+    pub timeouts: u64,
 }
 
 impl RequestCounts {
@@ -93,6 +95,7 @@ impl RequestCounts {
             tally: Tally { requests, errors },
             latency: std::array::from_fn(|it| operation(self.latency[it], other.latency[it])),
             latency_sum_us: operation(self.latency_sum_us, other.latency_sum_us),
+            timeouts: operation(self.timeouts, other.timeouts),
         }
     }
 

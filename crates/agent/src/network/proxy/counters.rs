@@ -15,6 +15,7 @@ const HISTOGRAM: &str = "traefik_router_request_duration_seconds_";
 const COUNTER: &str = "traefik_router_requests_total";
 /// Traefik's status for a request that the client gave up before its answer began.
 const ABANDONED: u16 = 499;
+const GATEWAY_TIMEOUT: u16 = 504;
 /// The bucket within which a client may give up without blaming the service, in seconds.
 const ABANDON_BUCKET: &str = "2.5";
 
@@ -87,6 +88,7 @@ impl Counters {
                 let is_error = matches!(code, 500..=599);
                 let requests = count(value)?;
                 counts.tally = Tally { requests, errors: if is_error { requests } else { 0 } };
+                counts.timeouts = if code == GATEWAY_TIMEOUT { requests } else { 0 };
             }
             "bucket" if is_timed => counts.latency[bucket(label("le")?)?] = count(value)?,
             "sum" if is_timed => {

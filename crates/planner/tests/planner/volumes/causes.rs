@@ -10,7 +10,7 @@ use swarm_types::problem::ProblemKind::{
 };
 use swarm_types::problem::{Incident, Problem, Severity};
 use swarm_types::route::requests::{RequestCounts, Tally};
-use swarm_types::route::{LABEL, PORT_LABEL};
+use swarm_types::route::{LABEL, PORT_LABEL, RESPONSE_TIMEOUT_LABEL};
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
 use swarm_types::{ServiceId, TaskState};
@@ -87,6 +87,33 @@ fn root(rig: &Rig, kind: ProblemKind) -> Problem {
     let mut advised = incident.effects.iter().filter(|it| !it.advice.is_empty());
     assert!(advised.all(|it| it.kind == Failover), "{incident:#?}");
     incident.root.clone()
+}
+
+#[test]
+fn route_that_times_out_names_the_limit_and_its_label() {
+    for (label, timeouts, limit) in [
+        (None, 50, Some("45s")),
+        (Some("20s"), 50, Some("20s")),
+        (Some("0s"), 50, None),
+        (None, 5, None),
+    ] {
+        let mut rig = database();
+        let web = web(&mut rig, |spec| {
+            route(spec);
+            let label = label.map(|it| (RESPONSE_TIMEOUT_LABEL.to_owned(), it.to_owned()));
+            spec.annotations.labels.extend(label);
+        });
+        let tally = Tally { requests: 50, errors: 50 };
+        let counts = RequestCounts { tally, timeouts, ..Default::default() };
+        let key = (web, "a.internal".to_owned());
+        Arc::make_mut(&mut rig.world.requests).record(key, &counts, rig.world.now);
+
+        let problem = root(&rig, RouteFailing);
+
+        let named = problem.text.split_once("doesn't begin within ").map(|(_, limit)| limit);
+        assert_eq!(named, limit, "{problem:?}");
+        assert_eq!(problem.advice.contains(RESPONSE_TIMEOUT_LABEL), limit.is_some(), "{problem:?}");
+    }
 }
 
 #[test]
