@@ -16,6 +16,7 @@ use swarm_runtime::{
 };
 use swarm_types::fault::{AccessFault, TaskWarning};
 use swarm_types::object::host_facts::OomCause;
+use swarm_types::object::volume::has_compose_rules;
 use swarm_types::route;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
@@ -202,7 +203,15 @@ impl Containerd {
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
         self.join_primary(task, &mut config).await?;
         let images = self.images_for(task);
-        let outdated = refresh_image(&images, &spec.image, &spec.pull.registry_auth).await;
+        // Compose never pulls at a restart, which could give a database another version.
+        let keeps_build = has_compose_rules(&task.template.service_annotations)
+            && !spec.is_pinned()
+            && matches!(Box::pin(images.foreign_platform(&spec.image)).await, Ok(None));
+        let outdated = if keeps_build {
+            None
+        } else {
+            refresh_image(&images, &spec.image, &spec.pull.registry_auth).await
+        };
         config.image = self.fetch(task, spec).await?;
         let payloads = self.payloads.files(task, &self.node)?;
         // Before the volumes: a folder among these files replaces a `VOLUME` of the image.

@@ -67,8 +67,21 @@ impl<'v> Held<'v> {
 pub(super) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<String>, DeployError> {
     let mut kept = Vec::new();
     let mut outdated = BTreeMap::<String, Vec<&str>>::new();
+    let mut unpinned = Vec::new();
     for (file, held) in stack.services.iter().zip(held_images(view, stack)) {
         let spec = &file.spec;
+        if file.tag_lookup.as_ref().is_some_and(|it| !it.pulls)
+            && let Some(running) = without_digest(view, &stack.name, spec)
+        {
+            unpinned.push(format!(
+                "service {} keeps image {} without a digest, so another node may pull a newer build: \
+                 `swarm up --pull` pins it, and replaces the tasks",
+                spec.annotations.name,
+                familiar(running.image())
+            ));
+            kept.push(Some(Held::Spec(running)));
+            continue;
+        }
         let held = held.filter(|it| !is_same_image(it.image(), spec.image()));
         let Some((lookup, held)) = file.tag_lookup.as_ref().zip(held) else {
             kept.push(None);
@@ -93,13 +106,26 @@ pub(super) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<Stri
             services.join(", ")
         )
     });
-    let warnings = warnings.collect();
+    let warnings = warnings.chain(unpinned).collect();
     for (file, held) in stack.services.iter_mut().zip(kept) {
         if let Some(held) = held {
             held.give_to(&mut file.spec);
         }
     }
     Ok(warnings)
+}
+
+/// The service's spec, if it runs the requested tag without a digest, as after a registry was too slow for the
+/// first lookup. Adding the digest would restart a service whose file is unchanged.
+fn without_digest<'v>(
+    view: &'v Snapshot,
+    stack: &str,
+    spec: &ServiceSpec,
+) -> Option<&'v ServiceSpec> {
+    let service = service_of(view, stack, &spec.annotations.name)?;
+    let (tag, _) = spec.image().split_once('@')?;
+    let runs = view.tasks_of_service(&service.id).any(|it| it.wanted() && it.may_have_started());
+    (service.spec.image() == tag && runs).then_some(&service.spec)
 }
 
 /// The image that the stack has for each requested service.

@@ -77,6 +77,21 @@ fn service_keeps_the_image_that_its_stack_or_its_data_has() {
 }
 
 #[test]
+fn slow_first_lookup_replaces_no_task_later() {
+    let files = || stack([writer("db", "db:1", "pg")]);
+    let mut rig = Rig::with_disk();
+    rig.deploy(&files());
+    let tasks = rig.world.wanted(rig.service("db").id);
+
+    let plan = rig.submit(&keep(files(), 2), DeployOptions::default());
+    rig.pass(10);
+
+    assert!(plan.warnings.concat().contains("`swarm up --pull` pins it"), "{:?}", plan.warnings);
+    assert_eq!(rig.world.wanted(rig.service("db").id)[0].id, tasks[0].id);
+    assert_eq!(builds(&mut rig, &pull(files(), 2)), [2]);
+}
+
+#[test]
 fn host_folder_keeps_its_image_when_the_project_is_renamed_or_moved() {
     for (name, folder, expected) in [("t", "/srv/pg", 1), ("s", "/new/pg", 1), ("t", "/new/pg", 2)]
     {
