@@ -44,7 +44,7 @@ pub enum DeniedSource {
         /// The mounted folder on the host.
         folder: PathBuf,
     },
-    /// A volume that gets the owner of the image's folder whenever a container is created.
+    /// A volume that is still empty or belongs to the container, and has the owner of the image's folder.
     NewVolume,
     /// A path of the host.
     Bind(PathBuf),
@@ -128,7 +128,7 @@ impl Check {
         volume.name.starts_with(&anonymous_prefix(&self.id))
     }
 
-    /// Whether the next container would undo a `chown` of this empty volume.
+    /// Whether the image decides the owner of this empty volume, and of each later one.
     fn inherits_owner(&self, dir: &Path, volume: &StoredVolume) -> bool {
         let Some((image, path)) = self.image.as_ref().zip(volume.filled_from.as_ref()) else {
             return false;

@@ -3,6 +3,8 @@
 //! A thread of its own mounts the image. A mark in the volume shows that copying has begun. An
 //! interrupted copy is continued, and does not replace existing files.
 
+mod owner;
+
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,6 +20,7 @@ use super::tree::{self, Top};
 use super::{options, store};
 use crate::free_space::FreeSpace;
 use crate::rootfs::Layers;
+use owner::GivenOwner;
 
 const MARK: &str = "filling";
 
@@ -29,6 +32,9 @@ const STACK: usize = 8 << 20;
 pub(crate) struct Filling {
     pub(crate) volume: String,
     pub(crate) target: String,
+    /// The service and the image of a task, which Compose would run in one container. `None` for a plain
+    /// container.
+    pub(crate) filler: Option<String>,
 }
 
 /// Fills volumes that are empty or were not filled completely.
@@ -82,12 +88,16 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
     let is_mounted = !shares_disk && fs::metadata(&data)?.dev() != fs::metadata(dir)?.dev();
     let reserve = if is_mounted { 0 } else { reserve };
     let known = store::read(dir, &filling.volume).map_err(io::Error::other)?;
+    let given = GivenOwner::read(&volume)?;
     let top = if known.is_some_and(|volume| options::is_bind(&volume.options)) {
         Top::Preserved
     } else {
-        Top::Copied
+        given.treatment(&to, filling.filler.as_deref())?
     };
     tree::copy(&from, &to, top, &FreeSpace::of(&data, reserve))?;
+    if top == Top::Copied {
+        given.record(&volume, &to, filling.filler.as_deref())?;
+    }
     syncfs(to.as_fd())?;
     fs::remove_file(&mark)?;
     File::open(&volume)?.sync_all()

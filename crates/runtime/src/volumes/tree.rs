@@ -38,6 +38,8 @@ pub(super) enum Top {
     Copied,
     /// It stays as a user prepared it.
     Preserved,
+    /// It stays too, and all that is copied into it gets its owner.
+    Owning(Uid, Gid),
 }
 
 /// One copy under way.
@@ -71,11 +73,14 @@ impl Copying<'_> {
             let name = entry.file_name();
             if !matches!(name.to_bytes(), b"." | b"..") {
                 self.entry(from, to, name, &join(path, name))?;
+                if let Top::Owning(user, group) = self.top {
+                    chownat(to, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+                }
             }
         }
         match self.top {
-            Top::Preserved if path.is_empty() => Ok(()),
-            Top::Copied | Top::Preserved => attributes(from, to),
+            Top::Preserved | Top::Owning(..) if path.is_empty() => Ok(()),
+            Top::Copied | Top::Preserved | Top::Owning(..) => attributes(from, to),
         }
     }
 

@@ -14,7 +14,7 @@ faults! {
             => denial.text(&format!("volume {volume} at ")),
             format!("run `chown -R {} {}` on node {node}", denial.user(), quoted(folder));
         /// The task's user may not use a volume that is still empty, or belongs to the task. Such a volume gets
-        /// its owner from the image at each start.
+        /// its owner from the image.
         NewVolume "new_volume_denied" { denial: Box<Denial> } => denial.text("the new volume at "),
             format!(
                 "it gets its owner from the image: run the service as user {2}, or build an image with `RUN mkdir \

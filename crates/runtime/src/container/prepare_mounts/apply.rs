@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use containerd_client::types::Mount as RootFs;
 use futures::future::BoxFuture;
+use swarm_types::spec::SERVICE_ID_LABEL;
 use swarm_types::spec::mount::anonymous_prefix;
 
 use super::{Missing, Plan, Use, bad, own_volumes, target, unmounted};
@@ -41,10 +42,12 @@ impl Runtime {
         let binds: Vec<(PathBuf, Missing)> =
             plan.binds.iter().map(|bind| (bind.path.clone(), bind.missing)).collect();
         let volumes: Vec<NewVolume> = plan.volumes.iter().map(|it| it.volume.clone()).collect();
+        let service = config.labels.get(SERVICE_ID_LABEL);
+        let filler = service.map(|service| format!("{service} {}", config.image));
         let filled = |it: &Use| {
             let volume = it.volume.name.clone();
             let target = it.filled_from.clone()?;
-            Some(Filling { volume, target })
+            Some(Filling { volume, target, filler: filler.clone() })
         };
         let fillings: Vec<Filling> = plan.volumes.iter().filter_map(filled).collect();
         if !binds.is_empty() {

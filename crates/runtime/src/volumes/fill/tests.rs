@@ -1,4 +1,4 @@
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::PathBuf;
 
 use super::super::NewVolume;
@@ -28,10 +28,14 @@ impl World {
     }
 
     fn fill(&self, target: &str) -> io::Result<()> {
+        self.fill_for(target, None)
+    }
+
+    fn fill_for(&self, target: &str, filler: Option<String>) -> io::Result<()> {
         let lower: Vec<_> = self.layers.iter().map(|it| it.display().to_string()).collect();
         let options = vec!["index=off".into(), format!("lowerdir={}", lower.join(":"))];
         let rootfs = Mount { r#type: "overlay".into(), options, ..Mount::default() };
-        let filling = Filling { volume: "data".into(), target: target.into() };
+        let filling = Filling { volume: "data".into(), target: target.into(), filler };
         fill(&self.volumes, 0, &[rootfs], &[filling])
     }
 
@@ -86,4 +90,48 @@ fn links_are_followed_within_the_image_only() {
     world.fill("/inside").unwrap();
 
     assert_eq!(world.found(), ["bottom", "top"]);
+}
+
+/// Each step but `chown` and `chmod` starts a container whose image has that folder. The owners are those that
+/// Compose 5.5 gives with Docker 26.1.
+#[test]
+#[ignore = "needs root"]
+fn later_start_keeps_the_owner_of_an_empty_volume() {
+    for (steps, expected) in [
+        ("chown empty0 empty0", "1000 755"),
+        ("empty5 chown empty5", "1000 755"),
+        ("chmod empty5", "0 777"),
+        ("chown files5", "1000 755 1000"),
+        ("empty0 empty5", "5 755"),
+        ("empty5 empty0", "0 755"),
+        ("empty0 empty5 empty0", "5 755"),
+        ("empty0 files5", "5 755 5"),
+        ("files5 empty0", "5 755 5"),
+        ("chown plain", "0 755"),
+    ] {
+        let world = World::new();
+        for (name, user) in [("empty0", 0), ("empty5", 5), ("files5", 5)] {
+            let folder = world.layers[0].join(name);
+            fs::create_dir(&folder).unwrap();
+            fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
+            chown(folder, Some(user), None).unwrap();
+        }
+        fs::write(world.layers[0].join("files5/file"), "").unwrap();
+        chown(world.layers[0].join("files5/file"), Some(5), None).unwrap();
+        let data = store::data(&world.volumes, "data");
+
+        for step in steps.split(' ') {
+            match step {
+                "chown" => chown(&data, Some(1000), None).unwrap(),
+                "chmod" => fs::set_permissions(&data, fs::Permissions::from_mode(0o777)).unwrap(),
+                "plain" => world.fill("/empty0").unwrap(),
+                folder => world.fill_for(&format!("/{folder}"), Some(folder.into())).unwrap(),
+            }
+        }
+
+        let top = data.metadata().unwrap();
+        let file = data.join("file").metadata().map(|it| format!(" {}", it.uid()));
+        let found = format!("{} {:o}{}", top.uid(), top.mode() & 0o777, file.unwrap_or_default());
+        assert_eq!(found, expected, "{steps}");
+    }
 }
