@@ -18,7 +18,7 @@ use crate::spec::task::{TaskRuntime, TaskSpec};
 
 /// Many compose files mount these read-only. Any other path may lead to a socket, which a read-only mount
 /// doesn't protect.
-const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+pub const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 /// Why a container is isolated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

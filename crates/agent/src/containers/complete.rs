@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_proto::v1::mount_notation::Form;
 use swarm_proto::v1::{ContainerSettings, MountNotation};
 use swarm_runtime::{CgroupSupport, ImageConfig};
+use swarm_types::fault::TaskWarning;
 use swarm_types::lookup::{self, Match};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind, anonymous_volume, clean_target};
@@ -15,6 +16,7 @@ use swarm_types::text::grammar::port_key;
 use swarm_types::{Task, TaskId, container_api};
 
 use super::{ContainerError, Containers, links, validate};
+use crate::executor::system_paths;
 
 impl Containers {
     /// Completes and checks a request. Returns warnings for the user.
@@ -46,6 +48,10 @@ impl Containers {
         }
         check_volume_driver(request, spec)?;
         warnings.extend(self.second_writer_warnings(spec).await);
+        for mount in system_paths::missing(spec) {
+            warnings
+                .push(TaskWarning::SystemPathMissing { path: mount.source.clone() }.with_advice());
+        }
         links::record_ids(request, &self.0.parts.peers.borrow());
         let host = CgroupSupport::read();
         warnings.extend(validate::discard_unsupported(request, &host));

@@ -31,7 +31,7 @@ use super::isolation::isolate_network;
 use super::stop_order::Stops;
 use super::template::NodeFacts;
 use super::{ExecError, Executor, Exit, Found, Pid, Prepared, START};
-use super::{files, resolv};
+use super::{files, resolv, system_paths};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::attachments::Records;
 use crate::network::{Connected, Networks, proxy};
@@ -198,6 +198,7 @@ impl Containerd {
 
     async fn make(&self, task: &Task) -> Result<Prepared, ExecError> {
         let mut config = config::container(task, &self.node)?;
+        let skipped = system_paths::skip_missing(task, &mut config);
         self.isolate_container(task, &mut config).await?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
@@ -234,8 +235,8 @@ impl Containerd {
         let unkept = self.unkept_data(&config).await?;
         let no_ipv6 = self.networks.as_ref().and_then(|it| it.proxy_warning(task));
         let hidden = self.hidden_files(task).await;
-        let warnings =
-            Vec::from_iter(hidden.into_iter().chain(unkept).chain(outdated).chain(no_ipv6));
+        let warnings = hidden.into_iter().chain(unkept).chain(outdated).chain(no_ipv6);
+        let warnings = warnings.chain(skipped).collect();
         let image_id = self.runtime.image_id_of(task.id.as_str()).await;
         let image_id = image_id.map_err(|error| read("prepare", error))?;
         let image = self.runtime.image_config_of(task.id.as_str()).await;

@@ -18,6 +18,7 @@ pub(crate) mod resolv;
 mod shared_storage;
 mod sidecar;
 mod stop_order;
+pub(crate) mod system_paths;
 pub(crate) mod template;
 
 use std::error::Error;

@@ -49,6 +49,8 @@ impl Containerd {
         shared: Option<&NetworkOf>,
     ) -> Result<(), ExecError> {
         let mut config = config::container(task, &self.node)?;
+        // The user got these warnings when the container was created.
+        super::system_paths::skip_missing(task, &mut config);
         host_options::apply(&mut config, task, request);
         self.isolate_container(task, &mut config).await?;
         let netns = |task| self.networks.as_ref().map(|networks| networks.netns(task));

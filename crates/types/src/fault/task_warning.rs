@@ -29,6 +29,11 @@ faults! {
         ForeignPlatform "foreign_platform" { image: String, platform: String }
             => format!("this node has {image} for {platform}, which is not its platform"),
             format!("remove it with `swarm image rm --force {image}`, or load the right one");
+        /// A bind mount names a file or folder of the host's system, such as `/etc/timezone`, that this node lacks.
+        /// Docker would create a folder there.
+        SystemPathMissing "system_path_missing" { path: String }
+            => format!("{path} is not mounted, because this node doesn't have it"),
+            "remove that mount, or create the path on the node";
         /// The proxy should accept IPv6 clients, but its node cannot.
         NoProxyIpv6 "no_proxy_ipv6"
             => "--proxy-ipv6 has no effect on this node: it needs IPv6 on the host, and an MTU of at least 1280";
