@@ -314,6 +314,7 @@ impl Agent {
         let lease = Lease::load(runtime.lease_watchdog(&run_dir));
         let executor = Arc::new(Containerd {
             stops: Default::default(),
+            empty_at_start: Default::default(),
             runtime,
             networks: Some(networks),
             others: containers,

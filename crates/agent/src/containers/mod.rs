@@ -270,6 +270,7 @@ impl Containers {
             files: state_dir.join("container-files"),
             payloads: Payloads::new(&run_dir.join("containers")),
             stops: Default::default(),
+            empty_at_start: Default::default(),
         };
         let records = Records::open(&state_dir.join("containers"))?;
         let known = records.all()?;

@@ -28,6 +28,7 @@ use super::config::{self, NetworkMode};
 use super::errors::{local, read};
 use super::image::{fetch_image, refresh_image};
 use super::isolation::isolate_network;
+use super::new_data::EmptyAtStart;
 use super::stop_order::Stops;
 use super::template::NodeFacts;
 use super::{ExecError, Executor, Exit, Found, Pid, Prepared, START};
@@ -61,6 +62,8 @@ pub(crate) struct Containerd {
     pub(crate) payloads: Payloads,
     /// The stops that are under way.
     pub(crate) stops: Stops,
+    /// Decides about extra health probes.
+    pub(crate) empty_at_start: EmptyAtStart,
 }
 
 impl Containerd {
@@ -123,6 +126,7 @@ impl Containerd {
         if let Some(volumes) = &self.volumes {
             volumes.after_end(task).await;
         }
+        self.empty_at_start.forget(task);
         self.payloads.release(task).map_err(local("release the secrets of"))?;
         if let Some(records) = &self.records {
             records.forget(task).map_err(local("forget"))?;
@@ -337,6 +341,7 @@ impl Executor for Containerd {
         if config::has_fixed_ports(task) {
             self.attach(task).await?;
         }
+        self.note_empty_folders(task).await;
         self.start_process(task.id).await
     }
 
@@ -445,6 +450,10 @@ impl Executor for Containerd {
                 Probed::Failed { code: TIMED_OUT, output }
             }
         }
+    }
+
+    async fn allows_extra_probes(&self, task: TaskId) -> bool {
+        self.has_only_old_data(task).await
     }
 
     async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {

@@ -41,6 +41,10 @@ pub(crate) struct World {
     pub(crate) restartable: bool,
     /// The result of its probes; `None` without a health check.
     pub(crate) probe: Option<Probed>,
+    /// True if health checks have Docker's default settings.
+    pub(crate) default_check: bool,
+    /// True while containers set up new data.
+    pub(crate) new_data: bool,
     /// The result of its readiness checks; `None` if they cannot run.
     pub(crate) readiness: Option<Probed>,
     /// The addresses on which each container listens.
@@ -193,6 +197,7 @@ impl Executor for Fake {
             start_period: START,
             ..cmd(&["CMD", "well"])
         };
+        let config = if self.0.borrow().default_check { cmd(&["CMD", "well"]) } else { config };
         Ok(self.0.borrow().probe.as_ref().and_then(|_| Check::of(Some(&config), None)))
     }
 
@@ -206,6 +211,10 @@ impl Executor for Fake {
             Ok(()) => self.0.borrow().probe.clone().unwrap_or(away),
             Err(_) => away,
         }
+    }
+
+    async fn allows_extra_probes(&self, _: TaskId) -> bool {
+        !self.0.borrow().new_data
     }
 
     async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {

@@ -13,6 +13,7 @@ pub(crate) mod host_options;
 pub(crate) mod image;
 mod isolation;
 mod mounts;
+mod new_data;
 pub(crate) mod plain;
 pub(crate) mod resolv;
 mod shared_storage;
@@ -93,6 +94,9 @@ pub trait Executor: Send + Sync + 'static {
         command: &[String],
         limit: Duration,
     ) -> impl Future<Output = Probed> + Send;
+    /// Whether a starting container may be probed before its check is due. False while it may be setting up
+    /// new data: PostgreSQL's image then runs a temporary server, on which `pg_isready` passes too early.
+    fn allows_extra_probes(&self, task: TaskId) -> impl Future<Output = bool> + Send;
     /// Connects to a port of a routed task, as the proxy would.
     fn probe_port(
         &self,

@@ -24,6 +24,8 @@ pub struct Check {
     retries: u32,
     start_period: Duration,
     start_interval: Duration,
+    /// Neither the task nor the image sets an interval, so a starting container may get extra probes.
+    pub(crate) has_default_intervals: bool,
 }
 
 impl Check {
@@ -39,7 +41,11 @@ impl Check {
             start_interval: DEFAULT_START_INTERVAL,
             ..HealthConfig::default()
         };
-        image.into_iter().chain([&defaults]).for_each(|it| check.inherit(it));
+        if let Some(image) = image {
+            check.inherit(image);
+        }
+        let has_default_intervals = check.interval.is_zero() && check.start_interval.is_zero();
+        check.inherit(&defaults);
         let HealthConfig { test, interval, timeout, retries, start_period, start_interval } = check;
         let command = match test.split_first() {
             Some((kind, rest)) if kind == "CMD" && !rest.is_empty() => rest.to_vec(),
@@ -49,7 +55,15 @@ impl Check {
             }
             _ => return None,
         };
-        Some(Self { command, timeout, interval, retries, start_period, start_interval })
+        Some(Self {
+            command,
+            timeout,
+            interval,
+            retries,
+            start_period,
+            start_interval,
+            has_default_intervals,
+        })
     }
 }
 
@@ -121,6 +135,11 @@ impl Health {
             HealthState::Healthy => Self::HEALTHY,
             HealthState::Unhealthy => Self { starting: false, failures: check.retries },
         }
+    }
+
+    /// True until the first success.
+    pub(crate) const fn is_starting(self) -> bool {
+        self.starting
     }
 
     /// Time between two probes, in a container of that age.

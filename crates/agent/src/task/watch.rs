@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use swarm_types::fault::TaskFault;
 use swarm_types::{Task, TaskId, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 
 use super::health::{Check, Health, HealthState, Probed, TIMED_OUT, Verdict};
 use crate::executor::{ExecError, Executor, Exit};
 use crate::store::{LocalTasks, ProbeRecord};
+
+/// Time between the beginnings of two extra probes.
+const EXTRA_INTERVAL: Duration = Duration::from_secs(1);
 
 /// End of a watch.
 #[derive(Debug)]
@@ -112,10 +115,19 @@ async fn probe<E: Executor>(
     let mut row = 0;
     show(health.summary(check), None);
     loop {
-        sleep(health.pause(check, age.now())).await;
+        let due = Instant::now() + health.pause(check, age.now());
+        let mut early = None;
+        if health.is_starting() && check.has_default_intervals {
+            early = early_success(executor, task, check, due).await;
+        }
+        if early.is_none() {
+            sleep_until(due).await;
+        }
         let began = age.now();
-        let started_at = Timestamp::now();
-        let probed = executor.probe(task, &check.command, check.timeout).await;
+        let (started_at, probed) = match early {
+            Some(success) => success,
+            None => run(executor, task, check).await,
+        };
         log_probe(task, &mut row, &probed);
         let verdict = health.take(check, began, &probed);
         show(health.summary(check), record(&probed, started_at));
@@ -125,6 +137,36 @@ async fn probe<E: Executor>(
             Verdict::Same => {}
         }
     }
+}
+
+/// Probes each second until the regular probe is `due`, because Docker's default of 30 s would be an outage at
+/// each restart. Failures of these extra probes are dropped.
+async fn early_success<E: Executor>(
+    executor: &E,
+    task: TaskId,
+    check: &Check,
+    due: Instant,
+) -> Option<(Timestamp, Probed)> {
+    let mut next = Instant::now() + EXTRA_INTERVAL;
+    while next.max(Instant::now()) < due {
+        sleep_until(next).await;
+        next = Instant::now() + EXTRA_INTERVAL;
+        if !executor.allows_extra_probes(task).await {
+            return None;
+        }
+        let (started_at, probed) = run(executor, task, check).await;
+        // The program may have begun to set up its data during the probe.
+        if matches!(probed, Probed::Passed { .. }) && executor.allows_extra_probes(task).await {
+            return Some((started_at, probed));
+        }
+    }
+    None
+}
+
+/// Runs one probe, and also returns when it began.
+async fn run<E: Executor>(executor: &E, task: TaskId, check: &Check) -> (Timestamp, Probed) {
+    let started_at = Timestamp::now();
+    (started_at, executor.probe(task, &check.command, check.timeout).await)
 }
 
 /// The probe for users; `None` if it could not run.

@@ -87,8 +87,21 @@ fn phase(task: &Task) -> Option<&'static str> {
         TaskState::Running => "a task runs",
         state if state < TaskState::Assigned => return None,
         state if state < TaskState::Ready => "a node prepares a task",
+        TaskState::Starting if task.status.has_process() && task.has_health_check() => {
+            awaited_check(task)
+        }
         _ => "a task starts",
     })
+}
+
+/// Viewers read this text, so it must not quote the command, which may have a password.
+fn awaited_check(task: &Task) -> &'static str {
+    let in_spec = task.spec().container().and_then(|it| it.healthcheck.as_ref());
+    if in_spec.is_some_and(|it| !it.test.is_empty()) {
+        "a task waits for the service's health check"
+    } else {
+        "a task waits for the image's health check"
+    }
 }
 
 impl<'v> ServiceSlots<'v> {

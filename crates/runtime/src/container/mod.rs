@@ -31,6 +31,7 @@ mod config;
 mod control;
 mod create;
 mod denied_mounts;
+mod empty_folders;
 mod files;
 mod hidden_files;
 mod list;

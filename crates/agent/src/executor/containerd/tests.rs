@@ -81,6 +81,7 @@ impl World {
             files,
             payloads,
             stops: Default::default(),
+            empty_at_start: Default::default(),
         }
     }
 

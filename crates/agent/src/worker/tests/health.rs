@@ -28,6 +28,26 @@ async fn a_task_with_a_health_check_runs_when_it_is_healthy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn default_check_gets_extra_probes_that_never_count_as_failures() {
+    // Three failures make a task unhealthy, and the regular probe is due after 30 s.
+    for (new_data, failures, seconds) in [(false, 9, 10), (false, 40, 41), (true, 0, 30)] {
+        let probe = Some(failed("not yet"));
+        let world = World { probe, default_check: true, new_data, ..World::default() };
+        let mut bench = Bench::new(world);
+        let task = plain(1);
+        let began = tokio::time::Instant::now();
+
+        bench.assign(&[&task]).await;
+        bench.fake.until(|world| world.count("probe", task.id) >= failures).await;
+        bench.fake.change(|world| world.probe = Some(passed()));
+
+        assert_eq!(bench.reached(&task, TaskState::Running).await.state, TaskState::Running);
+        assert_eq!(began.elapsed().as_secs(), seconds);
+        assert_eq!(bench.fake.count("probe", &task), failures + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unhealthy_task_is_ended_and_has_failed() {
     let world = World { probe: Some(passed()), ..World::default() };
     let mut bench = Bench::new(world);

@@ -241,6 +241,10 @@ impl Executor for Host {
         }
     }
 
+    async fn allows_extra_probes(&self, _: TaskId) -> bool {
+        true
+    }
+
     async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {
         let ports = self.container(task.id)?.image.ports;
         if ports.contains(&port) {
