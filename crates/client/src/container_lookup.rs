@@ -6,11 +6,11 @@ use swarm_types::Task;
 use swarm_types::lookup::{self, Match, Miss};
 use swarm_types::spec::task::NetworkTarget;
 
-use crate::task_lookup::with_container_name;
+use crate::task_lookup::{with_container_name, with_data_hostname};
 use crate::{Client, ClientError, LocalTask, Prefer};
 
-/// Selects a container by id, name or unique start of an id. The name of a service is never taken
-/// for the start of an id: `docker exec db` must not reach the container `db12...`.
+/// Selects a container by id, name, default host name or unique start of an id. The name of a service is
+/// never taken for the start of an id: `docker exec db` must not reach the container `db12...`.
 ///
 /// # Errors
 ///
@@ -19,7 +19,10 @@ pub fn pick_container<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a Loca
     let holders = if all.iter().any(|it| it.task.name() == wanted) {
         Vec::new()
     } else {
-        with_container_name(all.iter().map(|it| &it.task), wanted, Prefer::Running)
+        let tasks = all.iter().map(|it| &it.task);
+        let mut holders = with_container_name(tasks.clone(), wanted, Prefer::Running);
+        holders.extend(with_data_hostname(tasks, wanted));
+        holders
     };
     let matches = |it: &&LocalTask| {
         let is_name = it.task.name() == wanted || holders.contains(&it.task.id);

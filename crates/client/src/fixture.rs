@@ -41,6 +41,7 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         earlier_attempts: 0,
         is_move: false,
         needs_folders: false,
+        data_hostname: String::new(),
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

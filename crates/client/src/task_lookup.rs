@@ -170,8 +170,26 @@ pub(crate) fn with_container_name<'a>(
     wanted: &str,
     prefer: Prefer,
 ) -> Vec<TaskId> {
-    let mut named: Vec<&Task> =
-        tasks.into_iter().filter(|task| task.container_name() == Some(wanted)).collect();
+    let named = tasks.into_iter().filter(|task| task.container_name() == Some(wanted));
+    one_of_each_service(named.collect(), prefer)
+}
+
+/// The same for [`Task::data_hostname`]. A fork has the host names of its source, which keeps them here.
+pub(crate) fn with_data_hostname<'a>(
+    tasks: impl IntoIterator<Item = &'a Task>,
+    wanted: &str,
+) -> Vec<TaskId> {
+    let mut named: Vec<&Task> = tasks.into_iter().collect();
+    named.retain(|it| it.data_hostname == wanted);
+    named.retain(|it| it.template.service_annotations.fields.fork.is_none());
+    // The stopped task of a service that was renamed since must not make the name ambiguous.
+    if named.iter().any(|it| it.status.has_process()) {
+        named.retain(|it| it.status.has_process());
+    }
+    one_of_each_service(named, Prefer::Running)
+}
+
+fn one_of_each_service(mut named: Vec<&Task>, prefer: Prefer) -> Vec<TaskId> {
     named.sort_by_key(|task| (prefer.holds(task), task.meta.created_at));
     let last_of_service: BTreeMap<_, _> =
         named.into_iter().map(|task| (&task.template.service_annotations.name, task.id)).collect();

@@ -44,7 +44,7 @@ says how to run these.
   `docker kill` sends the signal. On a manager, `docker restart` replaces the container under every policy, except in
   jobs. On a worker, it needs the restart condition `any` without a limit of attempts.
 - A container's id is `c`, its task's id in hexadecimal, and zeros up to Docker's 64 digits. The first 12 digits are
-  the default host name, and the `c` keeps resolvers from reading that name as an IPv4 address.
+  the default [host name](services.md#host-names), and the `c` keeps resolvers from reading that name as an IPv4 address.
 - `docker version` shows the engine version 29.0.0, which belongs to API 1.52, and the version of Swarm beside it.
   A path without a version gets the answer of 1.51.
 - A field of a service that Swarm does not support is refused with status 501 and its name.

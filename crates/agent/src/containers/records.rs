@@ -63,6 +63,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         earlier_attempts: 0,
         is_move: false,
         needs_folders: false,
+        data_hostname: String::new(),
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

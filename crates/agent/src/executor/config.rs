@@ -303,7 +303,7 @@ fn hostname(
         return fill.fill("Hostname", &spec.hostname).map(Some);
     }
     // Programs look up their own container in Docker's API by its host name.
-    Ok((place(task)? != NetworkMode::Host).then(|| task.id.short_hex()))
+    Ok((place(task)? != NetworkMode::Host).then(|| task.default_hostname()))
 }
 
 fn labels(task: &Task, spec: &ContainerSpec) -> BTreeMap<String, String> {

@@ -45,6 +45,7 @@ pub(crate) fn task(slot: u64, change: impl FnOnce(&mut TaskSpec)) -> Task {
         earlier_attempts: 0,
         is_move: false,
         needs_folders: false,
+        data_hostname: String::new(),
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

@@ -67,6 +67,7 @@ mirror!(ImageRecord {
     checkpoint: same,
     predecessors: list,
     targets: same,
+    known_as: same,
 });
 mirror!(Predecessor { image: same, checkpoint: same });
 mirror!(ImageGuard {
@@ -77,6 +78,7 @@ mirror!(ImageGuard {
     inherited: list,
     removed: same,
     targets: same,
+    known_as: same,
 });
 mirror!(FolderTie {
     stack: same,
@@ -84,7 +86,8 @@ mirror!(FolderTie {
     node: id,
     hostname: same,
     folders: list,
-    image: same
+    image: same,
+    known_as: same
 });
 mirror!(HostFolder { path: same, target: same, is_writable: same, is_device: same });
 

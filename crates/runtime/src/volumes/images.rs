@@ -242,23 +242,43 @@ pub(super) struct StoredRecord {
     predecessors: Vec<(String, u64)>,
     #[serde(default)]
     targets: Vec<String>,
+    #[serde(default)]
+    known_as: String,
 }
 
 impl StoredRecord {
     pub(super) fn of(record: ImageRecord) -> Self {
-        let ImageRecord { service, writer, image, order, checkpoint, predecessors, targets } =
-            record;
+        let ImageRecord {
+            service,
+            writer,
+            image,
+            order,
+            checkpoint,
+            predecessors,
+            targets,
+            known_as,
+        } = record;
         let predecessors = predecessors.into_iter().map(|it| (it.image, it.checkpoint)).collect();
         let ImageOrder { epoch, index } = order;
-        Self { service, writer, image, epoch, index, checkpoint, predecessors, targets }
+        Self { service, writer, image, epoch, index, checkpoint, predecessors, targets, known_as }
     }
 
     pub(super) fn into_record(self) -> ImageRecord {
-        let Self { service, writer, image, epoch, index, checkpoint, predecessors, targets } = self;
+        let Self {
+            service,
+            writer,
+            image,
+            epoch,
+            index,
+            checkpoint,
+            predecessors,
+            targets,
+            known_as,
+        } = self;
         let predecessor = |(image, checkpoint)| Predecessor { image, checkpoint };
         let predecessors = predecessors.into_iter().map(predecessor).collect();
         let order = ImageOrder { epoch, index };
-        ImageRecord { service, writer, image, order, checkpoint, predecessors, targets }
+        ImageRecord { service, writer, image, order, checkpoint, predecessors, targets, known_as }
     }
 }
 

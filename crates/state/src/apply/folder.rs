@@ -12,7 +12,12 @@ const MAX_EARLIER: usize = 16;
 
 impl Txn {
     /// Records the node of a task's folders. Returns [`Task::needs_folders`].
-    pub(super) fn tie_folders(&mut self, task: &Task, node: NodeId) -> Result<bool, Refusal> {
+    pub(super) fn tie_folders(
+        &mut self,
+        task: &Task,
+        node: NodeId,
+        known_as: String,
+    ) -> Result<bool, Refusal> {
         let tables = &self.tables;
         let service = task.service().filter(|_| HostFolder::is_in(&task.template));
         let Some(service) = service.and_then(|id| tables.services.get(&id)) else {
@@ -38,6 +43,7 @@ impl Txn {
         let followed = own.or_else(|| tables.folder_ties(user.stack).iter().find(is_shared));
         let recorded = followed.map_or(node, |it| it.node);
         let mut tie = user.tie(recorded, &self.need::<Node>(node)?.description.hostname);
+        tie.known_as = known_as;
         let earlier = own.into_iter().flat_map(|it| &it.folders);
         let earlier = earlier.filter(|it| it.is_writable && !user.folders.contains(it));
         tie.folders.extend(earlier.take(MAX_EARLIER).cloned());

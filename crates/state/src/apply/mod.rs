@@ -7,6 +7,7 @@ mod alert;
 mod certificate;
 mod cluster;
 mod container_names;
+mod data_hostname;
 mod deployment;
 mod drill;
 mod folder;

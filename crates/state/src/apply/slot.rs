@@ -140,6 +140,7 @@ fn task(new: &CreateTask, template: Arc<Template>, at: Timestamp, applied_at: Cl
         earlier_starts: new.earlier_starts.clone(),
         is_move: new.is_move,
         needs_folders: false,
+        data_hostname: String::new(),
         primary: None,
         outlives_primary: false,
     }

@@ -60,10 +60,11 @@ impl Txn {
         task.primary = assign.primary;
         task.outlives_primary = assign.outlives_primary;
         task.generic.clone_from(&assign.generic);
-        task.needs_folders = self.tie_folders(&task, assign.node)?;
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
         self.correct_slots(&task)?;
         self.set_image_guards(&mut task);
+        let known_as = self.set_data_hostname(&mut task);
+        task.needs_folders = self.tie_folders(&task, assign.node, known_as)?;
         task.status = self.status(TaskState::Assigned, &assign.message);
         self.rewrite(task, Writer::Planner)
     }

@@ -88,6 +88,7 @@ impl Txn {
         let mut task = Task::clone(self.need::<Task>(id)?);
         task.volumes.extend(added);
         self.set_image_guards(&mut task);
+        self.set_data_hostname(&mut task);
         self.update(task, Writer::Planner)
     }
 
@@ -140,10 +141,12 @@ impl Txn {
         }
         let is_first = !matches!(volume.copy, CurrentCopy::Recorded { .. });
         let volume = Volume { copy, images, ..(**volume).clone() };
-        if is_first {
-            self.update_required_copies(&volume, &volume)?;
+        if !is_first {
+            return self.update(volume, Writer::Report);
         }
-        self.update(volume, Writer::Report)
+        self.update_required_copies(&volume, &volume)?;
+        self.update(volume.clone(), Writer::Report)?;
+        self.renew_data_hostnames(&volume)
     }
 
     /// Updates the tasks that require the `old` copy to require the `new` copy.

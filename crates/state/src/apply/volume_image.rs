@@ -79,7 +79,10 @@ impl Txn {
         let is_removed =
             |name: &String| self.tables.claims.get(&Claim::name(NameOf::Service, name)).is_none();
         let mounts = task.volumes.iter().map(|it| &it.mount).filter(|it| it.name == volume.name());
+        // The task may have its container already, so a renewed guard keeps the name.
+        let earlier = task.volumes.iter().find_map(|it| it.image_guard.as_ref());
         Some(ImageGuard {
+            known_as: earlier.map(|it| it.known_as.clone()).unwrap_or_default(),
             targets: mounts.map(|it| it.target.clone()).collect(),
             service: service.spec.annotations.name.clone(),
             image: container.image.clone(),

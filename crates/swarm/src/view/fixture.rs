@@ -73,6 +73,7 @@ pub(crate) fn task(service: &Service, slot: u64, seed: u64) -> Task {
         earlier_attempts: 0,
         is_move: false,
         needs_folders: false,
+        data_hostname: String::new(),
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

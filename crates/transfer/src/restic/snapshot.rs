@@ -22,7 +22,7 @@ const GENERATION_TAG: &str = "swarm.generation=";
 const LINEAGE_TAG: &str = "swarm.lineage=";
 const SERIES_TAG: &str = "swarm.series=";
 const IMAGE_TAG: &str = "swarm.image=";
-/// Its value is `SERVICE WRITER EPOCH INDEX IMAGE`.
+/// Its value is `SERVICE WRITER EPOCH INDEX IMAGE KNOWN_AS`.
 const RECORD_TAG: &str = "swarm.record=";
 /// Its value is `NUMBER DEPLOYMENT`.
 const REVISION_TAG: &str = "swarm.revision=";
@@ -76,16 +76,19 @@ impl Tags<'_> {
     }
 }
 
-fn format_record(ImageRecord { service, writer, image, order, .. }: &ImageRecord) -> String {
-    format!("{service} {writer} {} {} {image}", order.epoch, order.index)
+fn format_record(record: &ImageRecord) -> String {
+    let ImageRecord { service, writer, image, order, known_as, .. } = record;
+    format!("{service} {writer} {} {} {image} {known_as}", order.epoch, order.index)
 }
 
 fn parse_record(tag: &str) -> Option<ImageRecord> {
     let words: Vec<&str> = tag.split(' ').collect();
-    let [service, writer, epoch, index, image] = words[..] else { return None };
+    // restic trims the space before an empty last word.
+    let [service, writer, epoch, index, image, ref rest @ ..] = words[..] else { return None };
+    let known_as = rest.concat();
     let order = ImageOrder { epoch: epoch.parse().ok()?, index: index.parse().ok()? };
     let [service, writer, image] = [service, writer, image].map(str::to_owned);
-    Some(ImageRecord { service, writer, image, order, ..ImageRecord::default() })
+    Some(ImageRecord { service, writer, image, order, known_as, ..ImageRecord::default() })
 }
 
 fn parse_revision(tag: &str) -> Option<StackRevision> {
@@ -224,7 +227,9 @@ mod tests {
         let writer = "pg".into();
         let image = "pg:17@sha256:ab".into();
         let order = ImageOrder { epoch: 2, index: 7 };
-        let record = ImageRecord { service, writer, image, order, ..ImageRecord::default() };
+        let known_as = "old#2".into();
+        let record =
+            ImageRecord { service, writer, image, order, known_as, ..ImageRecord::default() };
         let records = [ImageRecord { checkpoint: 5, ..record.clone() }];
         let arguments = Tags { records: &records, ..Tags::default() }.arguments("a");
         let tags = arguments.iter().filter_map(|it| it.strip_prefix("--tag="));

@@ -76,6 +76,8 @@ pub struct FolderTie {
     pub folders: Vec<HostFolder>,
     /// The image of the last task. `swarm up` returns to it after `swarm down`.
     pub image: String,
+    /// As [`ImageRecord::known_as`](super::volume_image::ImageRecord::known_as).
+    pub known_as: String,
 }
 
 /// A mounted path that other nodes do not have: a folder, or a device such as a USB stick.
@@ -235,6 +237,7 @@ impl<'s> FolderUse<'s> {
             hostname: hostname.to_owned(),
             folders: self.folders.clone(),
             image: self.image.to_owned(),
+            known_as: String::new(),
         }
     }
 }

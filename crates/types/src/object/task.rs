@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
+use sha2::{Digest, Sha256};
 
 use super::Meta;
 use super::volume::{TaskVolume, is_volume_option};
@@ -87,8 +88,23 @@ pub struct Task {
     pub generic: Vec<GenericResource>,
     /// Its volumes that managers track; empty before its assignment.
     pub volumes: Vec<TaskVolume>,
+    /// The host name that belongs to its data; empty if it writes no unshared data, and before its
+    /// assignment. See [`Self::default_hostname`].
+    pub data_hostname: String,
     /// The run of the job that this task belongs to; `None` if the service is not a job.
     pub job_iteration: Option<u64>,
+}
+
+/// A value of [`Task::data_hostname`]. `known_as` is the name by which the data knows the service, and
+/// `replica` is the slot, or the node's host name for a global service.
+///
+/// The result looks like Docker's default, but no container's id begins with `d`. Programs store it in their
+/// data, so this function must never change.
+#[must_use]
+pub fn data_hostname(known_as: &str, replica: &str) -> String {
+    let hash = Sha256::digest(format!("{known_as}\0{replica}"));
+    let number = hash.iter().take(6).fold(0, |number, byte| number << 8 | u64::from(*byte));
+    format!("d{:011x}", number >> 4)
 }
 
 /// Common part of all tasks of one service and spec version.
@@ -307,6 +323,12 @@ impl Task {
             Some(node) if self.template.global => format!("{service}.{node}.{}", self.id),
             _ => format!("{service}.{}.{}", self.slot, self.id),
         }
+    }
+
+    /// The host name of its container, unless the spec has one or shares a network.
+    #[must_use]
+    pub fn default_hostname(&self) -> String {
+        if self.data_hostname.is_empty() { self.id.short_hex() } else { self.data_hostname.clone() }
     }
 
     /// The `container_name` of its service. All tasks of the service have the same one.

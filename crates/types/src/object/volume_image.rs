@@ -39,6 +39,9 @@ pub struct ImageRecord {
     pub predecessors: Vec<Predecessor>,
     /// The paths at which the service's last task mounted the volume; empty if they are unknown.
     pub targets: Vec<String>,
+    /// The name by which this data knows the service, and from which its host names derive. It is the name
+    /// of the service before any rename or fork; empty if it is unknown.
+    pub known_as: String,
 }
 
 /// An image that another one has replaced.
@@ -55,7 +58,7 @@ impl ImageRecord {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let earlier = self.predecessors.iter().map(|it| &it.image);
-        let mut names = earlier.chain([&self.service, &self.writer, &self.image]);
+        let mut names = earlier.chain([&self.service, &self.writer, &self.image, &self.known_as]);
         self.predecessors.len() <= MAX_IMAGES
             && names.all(|it| it.len() <= MAX_NAME && !it.chars().any(char::is_control))
     }
@@ -81,6 +84,14 @@ impl ImageRecord {
     pub fn forget_checkpoints(&mut self) {
         self.checkpoint = 0;
         self.predecessors = Vec::new();
+    }
+
+    /// The record for a copy that was made from another volume. It passes the host name on, but neither
+    /// refuses nor selects an image, because the order may be an index in another cluster's log.
+    #[must_use]
+    pub fn for_other_volume(self) -> Self {
+        let image = self.image.split('@').next().unwrap_or_default().to_owned();
+        Self { service: self.service, image, known_as: self.known_as, ..Self::default() }
     }
 
     fn replace_image(&mut self, image: &str, checkpoint: u64) {
@@ -110,6 +121,8 @@ pub struct ImageGuard {
     pub removed: Vec<String>,
     /// The paths at which the task mounts the volume.
     pub targets: Vec<String>,
+    /// For [`ImageRecord::known_as`].
+    pub known_as: String,
 }
 
 impl ImageGuard {
@@ -160,6 +173,7 @@ impl ImageGuard {
             }
             if record.service == self.service {
                 record.targets.clone_from(&self.targets);
+                record.known_as.clone_from(&self.known_as);
             }
             record.writer.clone_from(&self.service);
             record.order = record.order.max(self.order);
@@ -196,10 +210,17 @@ impl ImageGuard {
 
 /// Merges the managers' records into the `records` of a copy. The later order wins: a standby copy can be
 /// older than the managers' state, and a restored state can be older than the copy.
+///
+/// A copy that has names keeps them, because its files were written under those.
 pub fn inherit(records: &mut Vec<ImageRecord>, known: &[ImageRecord]) {
+    let has_names = records.iter().any(|it| !it.known_as.is_empty());
     for mut known in known.iter().cloned() {
         known.forget_checkpoints();
-        if let Some(own) = records.iter_mut().find(|it| it.service == known.service) {
+        let own = records.iter_mut().find(|it| it.service == known.service);
+        if has_names {
+            known.known_as = own.as_ref().map(|it| it.known_as.clone()).unwrap_or_default();
+        }
+        if let Some(own) = own {
             // An automatic rollback keeps the order. A copy without a checkpoint has not seen it.
             let has_missed =
                 own.order == known.order && own.checkpoint == 0 && own.image != known.image;
@@ -250,6 +271,25 @@ mod tests {
             }
         }
         is_allowed
+    }
+
+    #[test]
+    fn restored_copy_keeps_its_names_and_a_copy_without_records_inherits_them() {
+        let record = |service: &str, known_as: &str, index| ImageRecord {
+            service: service.into(),
+            known_as: known_as.into(),
+            order: ImageOrder { epoch: 1, index },
+            ..ImageRecord::default()
+        };
+        let managers = [record("mq", "new", 9), record("broker", "other", 9)];
+        let mut restored = vec![record("mq", "old", 1)];
+        let mut imported = Vec::new();
+
+        inherit(&mut restored, &managers);
+        inherit(&mut imported, &managers);
+
+        assert_eq!(restored, [record("mq", "old", 9), record("broker", "", 9)]);
+        assert_eq!(imported, managers);
     }
 
     #[test]

@@ -164,9 +164,8 @@ impl Part<'_> {
         saved_from: &str,
         mut records: Vec<ImageRecord>,
     ) -> Result<(), CopyFailure> {
-        // Another volume's image records may have log indexes of another cluster.
         if !self.replaces || saved_from != self.volume.id.as_str() {
-            records.clear();
+            records = records.into_iter().map(ImageRecord::for_other_volume).collect();
         }
         let mark = new_mark(self.volume, self.job.spec.id);
         Ok(self.staging.publish(copy_name(self.volume), mark, records).await?)

@@ -152,7 +152,7 @@ impl Instance<'_> {
     fn dns_names(&self, network: &ContainerNetwork) -> Vec<String> {
         let task = &self.local.task;
         let mut names = vec![task.name()];
-        for name in network.aliases.iter().chain([&task.id.short_hex(), &self.spec.hostname]) {
+        for name in network.aliases.iter().chain([&task.default_hostname(), &self.spec.hostname]) {
             if !name.is_empty() && !names.contains(name) {
                 names.push(name.clone());
             }

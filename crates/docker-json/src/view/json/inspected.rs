@@ -54,7 +54,7 @@ impl Instance<'_> {
         Config {
             hostname: match spec.hostname.as_str() {
                 "" if self.network_mode() == "host" => host_name.to_owned(),
-                "" => self.local.task.id.short_hex(),
+                "" => self.local.task.default_hostname(),
                 _ => spec.hostname,
             },
             domainname: spec.domain_name,

@@ -42,7 +42,7 @@ pub(crate) async fn attach(
     version: Version,
     hijack: Hijack,
 ) -> Outcome {
-    let local = match find_local(&api.client, &name).await {
+    let local = match find_local(&api, &name).await {
         // Docker answers in the type of the stream, and clients show this body as it is.
         Err(error) if error.status == StatusCode::NOT_FOUND => {
             let kind = [(CONTENT_TYPE, "application/vnd.docker.raw-stream")];
@@ -68,7 +68,7 @@ pub(crate) async fn by_websocket(
     headers: HeaderMap,
     hijack: Hijack,
 ) -> Outcome {
-    let local = find_local(&api.client, &name).await?;
+    let local = find_local(&api, &name).await?;
     let head = websocket::accept(&headers)?;
     let (wanted, output, input) = connect(&api, &local, &query).await?;
     let wanted = AttachOptions { is_raw: true, ..wanted };

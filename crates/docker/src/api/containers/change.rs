@@ -28,7 +28,7 @@ pub(super) async fn apply(
 
 /// Answers 304 if nothing had to change.
 pub(crate) async fn change(api: &Api, name: &str, change: ContainerChange) -> Outcome {
-    let local = find_local(&api.client, name).await?;
+    let local = find_local(api, name).await?;
     if local.container.is_none() {
         return Err(of_service(&local.task));
     }
@@ -77,7 +77,7 @@ pub(crate) async fn rename(
     if new.is_empty() {
         return Err(ApiError::invalid("Neither old nor new names may be empty"));
     }
-    if find_local(&api.client, &name).await?.task.name() == new {
+    if find_local(&api, &name).await?.task.name() == new {
         let text = "Renaming a container with the same name as its current name";
         return Err(ApiError::invalid(text));
     }

@@ -65,7 +65,7 @@ pub(crate) async fn create(
     if body.cmd.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
     }
-    let local = super::find_local(&api.client, &name).await?;
+    let local = super::find_local(&api, &name).await?;
     if json::container_state(&local) == "paused" {
         let text = format!("Container {name} is paused, unpause the container before exec");
         return Err(ApiError::new(StatusCode::CONFLICT, text));

@@ -145,11 +145,17 @@ fn has_port(ports: impl Iterator<Item = (u16, Protocol)>, wanted: &str) -> bool 
     ports.any(|(port, of)| (first..=last).contains(&port) && of.as_str() == protocol)
 }
 
+/// Programs pass their host name as an id. A fork has the host names of its source.
+fn has_data_hostname(task: &Task, name: &str) -> bool {
+    let is_fork = task.template.service_annotations.fields.fork.is_some();
+    task.data_hostname == name && task.status.has_process() && !is_fork
+}
+
 fn matches(it: &Instance<'_>, filters: &Filters, around: &Surroundings) -> bool {
     let local = it.local;
     let task = &it.local.task;
     let exit = task.status.container.as_ref().and_then(|it| it.exit_code);
-    filters.any("id", |start| task.id.to_hex().starts_with(start))
+    filters.any("id", |start| task.id.to_hex().starts_with(start) || has_data_hostname(task, start))
         && filters.any("status", |state| state == json::container_state(local))
         && filters.any("exited", |code| exit.is_some_and(|it| code == it.to_string()))
         && filters.any("ancestor", |wanted| match images::find(&around.images, wanted) {

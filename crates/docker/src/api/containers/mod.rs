@@ -26,7 +26,7 @@ use serde_json::Value;
 use swarm_client::{Client, Consistency, ContainerChange, LocalTask, TaskFilter, pick_container};
 use swarm_proto::v1::wait_request::Condition;
 use swarm_types::lookup::Miss;
-use swarm_types::{Task, TaskState, Timestamp};
+use swarm_types::{Principal, Task, TaskState, Timestamp};
 
 use super::{Api, Shared};
 use crate::host;
@@ -54,11 +54,12 @@ fn has_container(task: &Task) -> bool {
 /// The task whose container has that id, unique start of an id, or name. A manager knows those of
 /// other nodes too.
 pub(crate) async fn find(api: &Api, wanted: &str) -> Result<Task, ApiError> {
-    find_local(&api.client, wanted).await.map(|local| local.task)
+    find_local(api, wanted).await.map(|local| local.task)
 }
 
 /// As [`find`], with the health if the container is on this node.
-async fn find_local(client: &Client, wanted: &str) -> Result<LocalTask, ApiError> {
+async fn find_local(api: &Api, wanted: &str) -> Result<LocalTask, ApiError> {
+    let client = &api.client;
     let wanted = wanted.trim_start_matches('/');
     // The usual case needs no list of all containers.
     if !wanted.is_empty()
@@ -67,8 +68,14 @@ async fn find_local(client: &Client, wanted: &str) -> Result<LocalTask, ApiError
         return Ok(local);
     }
     let own = own(client).await?;
+    // A program looks itself up by its host name, which a copy of its data in another stack also has.
+    let is_caller =
+        |task: &Task| matches!(&api.principal, Principal::Container(it) if it.name == task.name());
     let named = |task: &Task| {
-        task.name() == wanted || task.id.as_str() == wanted || task.id.to_hex() == wanted
+        task.name() == wanted
+            || task.id.as_str() == wanted
+            || task.id.to_hex() == wanted
+            || is_caller(task) && task.default_hostname() == wanted
     };
     if let Some(local) = own.iter().find(|local| named(&local.task)) {
         return Ok(local.clone());
@@ -119,7 +126,7 @@ pub(crate) async fn inspect(
     query: Query,
     version: Version,
 ) -> Outcome {
-    let local = find_local(&api.client, &name).await?;
+    let local = find_local(&api, &name).await?;
     if local.task.id.as_str() == name {
         // `docker inspect` asks for a container first, and then for a task of that id.
         let text = format!("No such container: {name}");
@@ -199,7 +206,7 @@ pub(crate) async fn wait(
         "removed" => Condition::Removed,
         other => return Err(ApiError::invalid(format!("invalid condition: {other:?}"))),
     };
-    let local = find_local(&api.client, &name).await?;
+    let local = find_local(&api, &name).await?;
     if local.container.is_some() {
         // Clients start the container after the head of this answer.
         let mut end = api.client.watch_container(local.task.id, condition).await?;

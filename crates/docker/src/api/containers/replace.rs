@@ -70,7 +70,7 @@ async fn change_own(
     name: &str,
     change: ContainerChange,
 ) -> Result<Option<Response>, ApiError> {
-    let local = find_local(&api.client, name).await?;
+    let local = find_local(api, name).await?;
     if local.container.is_none() {
         return Ok(None);
     }
@@ -128,7 +128,7 @@ pub(crate) async fn remove(
     query: Query,
 ) -> Outcome {
     if query.flag("link") {
-        find_local(&api.client, &name).await?;
+        find_local(&api, &name).await?;
         let text = "Conflict, cannot remove the default link name of the container";
         return Err(ApiError::new(axum::http::StatusCode::CONFLICT, text));
     }

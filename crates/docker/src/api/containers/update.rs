@@ -17,7 +17,7 @@ pub(crate) async fn update(
     Path(name): Path<String>,
     body: Json,
 ) -> Outcome {
-    let local = find_local(&api.client, &name).await?;
+    let local = find_local(&api, &name).await?;
     if local.container.is_none() {
         return Err(of_service(&local.task));
     }

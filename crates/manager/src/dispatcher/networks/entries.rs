@@ -46,7 +46,7 @@ fn other_addrs(node: &Node) -> Vec<String> {
 fn host_name(task: &Task, node: &Node) -> Option<String> {
     let wanted = &task.spec().container()?.hostname;
     if wanted.is_empty() {
-        return Some(task.id.short_hex());
+        return Some(task.default_hostname());
     }
     let description = &node.description;
     let placeholders = Placeholders {

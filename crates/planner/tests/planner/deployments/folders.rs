@@ -56,6 +56,26 @@ pub(super) fn task(rig: &Rig, name: &str) -> Arc<Task> {
 }
 
 #[test]
+fn host_name_stays_with_the_folder_when_its_project_is_renamed() {
+    for (name, folder, is_same) in
+        [("s", "/new/pg", true), ("t", "/srv/pg", true), ("t", "/new/pg", false)]
+    {
+        let (mut rig, nodes) = cluster();
+        rig.submit(&project("s", "db:1", "/srv/pg"), on(nodes[0]));
+        rig.finish();
+        let first = task(&rig, "s_db").default_hostname();
+        rig.world.change(Change::RemoveService(rig.service("s_db").id));
+        rig.pass(10);
+
+        rig.submit(&project(name, "db:1", folder), on(nodes[0]));
+        rig.pass(10);
+
+        let second = task(&rig, &format!("{name}_db")).default_hostname();
+        assert_eq!(second == first, is_same, "{name} {folder}");
+    }
+}
+
+#[test]
 fn service_returns_to_its_folder() {
     for host in ["", "!=n2"] {
         for case in ["update", "down", "scale", "rename"] {

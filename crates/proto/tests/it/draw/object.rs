@@ -117,12 +117,13 @@ fields! {
     }
     RunResult { iteration, outcome, ended_at, failures, succeeded_at }
     Gap { after, until }
-    FolderTie { stack, service, node, hostname, folders, image }
+    FolderTie { stack, service, node, hostname, folders, image, known_as }
     HostFolder { path, target, is_writable, is_device }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
-        primary, outlives_primary, needs_folders, desired_since, verdict, earlier_failures
+        primary, outlives_primary, needs_folders, desired_since, verdict, earlier_failures,
+        data_hostname
     }
     PastFailure { created_at, ended_at, run, is_crash }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
@@ -188,9 +189,9 @@ fields! {
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }
     ImageOrder { epoch, index }
-    ImageRecord { service, writer, image, order, checkpoint, predecessors, targets }
+    ImageRecord { service, writer, image, order, checkpoint, predecessors, targets, known_as }
     Predecessor { image, checkpoint }
-    ImageGuard { service, image, order, is_shared, inherited, removed, targets }
+    ImageGuard { service, image, order, is_shared, inherited, removed, targets, known_as }
 }
 
 cases! {

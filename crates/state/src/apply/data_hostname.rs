@@ -1,0 +1,192 @@
+//! Gives a task the host name that belongs to its data. RabbitMQ, for one, names its data folder after the
+//! host, and would start empty under any other name.
+//!
+//! The host name derives from the slot, and from the name by which the data knows the service. That is the
+//! service's own name, unless the data has recorded another one before a rename or a fork. [`choice`] decides
+//! which service gets which recorded name; this file collects its input.
+
+mod choice;
+
+use std::iter;
+
+use swarm_types::object::folder::HostFolder;
+use swarm_types::object::task::data_hostname;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::volume_names::{SLOT, anonymous_prefix};
+use swarm_types::{ObjectId, Refusal, Task, TaskState, Volume};
+
+use super::{Txn, Writer};
+use crate::attributes::Attribute;
+use crate::claims::{Claim, NameOf};
+use crate::index::Tables;
+use choice::{Candidate, Recorded};
+
+impl Txn {
+    /// Sets the host name of an assigned task that has its image guards. Returns the name by which its data
+    /// knows its service; empty if the task keeps Docker's default.
+    pub(super) fn set_data_hostname(&self, task: &mut Task) -> String {
+        if !self.tables.needs_data_hostname(task) {
+            return String::new();
+        }
+        let known_as = self.tables.known_as(task);
+        // A node gets another id when its host joins again, but keeps its data.
+        let node = task.node.and_then(|id| self.tables.nodes.get(&id));
+        let replica = match node {
+            Some(node) if task.template.global => node.description.hostname.clone(),
+            _ => task.slot.to_string(),
+        };
+        task.data_hostname = data_hostname(&known_as, &replica);
+        for guard in task.volumes.iter_mut().filter_map(|it| it.image_guard.as_mut()) {
+            guard.known_as.clone_from(&known_as);
+        }
+        known_as
+    }
+
+    /// A restored or forked copy brings its own names, which the managers learn from its first report. Its
+    /// tasks have waited for that report, so they have no container yet.
+    pub(super) fn renew_data_hostnames(&mut self, volume: &Volume) -> Result<(), Refusal> {
+        let tasks = self.tables.tasks_of_volume(volume);
+        let waiting = tasks.filter(|it| it.status.state < TaskState::Ready);
+        let waiting: Vec<Task> = waiting.map(|it| Task::clone(it)).collect();
+        for old in waiting {
+            let mut task = old.clone();
+            self.set_data_hostname(&mut task);
+            if task != old {
+                self.update(task, Writer::Planner)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Tables {
+    fn needs_data_hostname(&self, task: &Task) -> bool {
+        let service = &task.template.service_annotations;
+        let Some(container) = task.spec().container() else { return false };
+        // The job of `swarm run --like` runs beside the service whose data it mounts.
+        if task.service().is_none() || container.attached {
+            return false;
+        }
+        // The volumes that have a guard include the anonymous ones.
+        let mut guards = task.volumes.iter().filter_map(|it| it.image_guard.as_ref());
+        if guards.any(|it| !it.is_shared) || self.writes_unshared_data(service, task.spec()) {
+            return true;
+        }
+        // A sidecar that shares the task's network also has its host name.
+        let sidecars = self.possible_sidecars(&service.name).map(|it| &it.spec);
+        let mut sidecars = sidecars.filter(|it| it.task.shares_network());
+        sidecars.any(|it| self.writes_unshared_data(&it.annotations, &it.task))
+    }
+
+    fn writes_unshared_data(&self, service: &Annotations, task: &TaskSpec) -> bool {
+        let mut mounts = task.container().into_iter().flat_map(|it| &it.mounts);
+        mounts.any(|mount| {
+            let policy = match self.volume_by_name(&mount.source) {
+                Some(volume) => Some(volume.policy()),
+                None => mount.volume.as_ref().map(|it| &it.fields.policy),
+            };
+            let is_shared = policy.is_some_and(|it| it.is_shared)
+                || service.fields.shares_folder(&mount.target);
+            !mount.read_only && !is_shared && outlives_task(mount)
+        })
+    }
+
+    fn known_as(&self, task: &Task) -> String {
+        let service = &task.template.service_annotations;
+        let volumes = task.volumes.iter().filter(|it| it.image_guard.is_some());
+        let volumes = volumes.filter_map(|it| self.volume_by_name(&it.mount.name));
+        let volumes = Vec::from_iter(volumes.map(AsRef::as_ref));
+        let own = self.candidate(service, task.spec(), &volumes, task.slot);
+
+        let others = self.services_having(Attribute::InStack(service.stack().to_owned()));
+        let others = others.map(|it| &it.spec).filter(|it| it.annotations.name != service.name);
+        let others = others.map(|it| {
+            self.candidate(
+                &it.annotations,
+                &it.task,
+                &self.written_volumes(it, task.slot),
+                task.slot,
+            )
+        });
+        let candidates = Vec::from_iter(iter::once(own).chain(others));
+        choice::known_as(&candidates, &service.name)
+    }
+
+    fn candidate<'t>(
+        &'t self,
+        service: &'t Annotations,
+        task: &'t TaskSpec,
+        volumes: &[&'t Volume],
+        slot: u64,
+    ) -> Candidate<'t> {
+        // A service of another stack keeps its name while it writes to the same data.
+        let stranger =
+            |name: &str| self.spec_of(name).filter(|it| it.annotations.stack() != service.stack());
+        let mut records = Vec::new();
+        for volume in volumes {
+            let writes =
+                |spec| self.written_volumes(spec, slot).iter().any(|it| it.id == volume.id);
+            for it in volume.images.iter().filter(|it| !it.known_as.is_empty()) {
+                if !stranger(&it.service).is_some_and(writes) {
+                    records.push(Recorded {
+                        service: &it.service,
+                        image: &it.image,
+                        known_as: &it.known_as,
+                    });
+                }
+            }
+        }
+        // Ties remain when a volume is restored, so they only count if no volume has a name.
+        if records.is_empty() {
+            let folders = Vec::from_iter(HostFolder::all(task).filter(|it| it.is_writable));
+            let is_written = |it: &HostFolder| folders.iter().any(|own| own.path == it.path);
+            for it in &self.side.folder_ties {
+                let has_same_data = it.service == service.name || it.folders.iter().any(is_written);
+                if has_same_data && !it.known_as.is_empty() && stranger(&it.service).is_none() {
+                    records.push(Recorded {
+                        service: &it.service,
+                        image: &it.image,
+                        known_as: &it.known_as,
+                    });
+                }
+            }
+        }
+        let image = task.container().map_or("", |it| it.image.as_str());
+        Candidate { service: &service.name, stack: service.stack(), image, records }
+    }
+
+    /// The tracked volumes that a slot of the spec writes to.
+    fn written_volumes(&self, spec: &ServiceSpec, slot: u64) -> Vec<&Volume> {
+        let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+        let mounts = mounts.filter(|it| it.kind == MountKind::Volume && !it.read_only);
+        let names = mounts.map(|it| it.source.replace(SLOT, &slot.to_string()));
+        let named = names.filter_map(|name| self.volume_by_name(&name));
+        let anonymous = self.volumes_with_prefix(&anonymous_prefix(&spec.annotations.name, slot));
+        named.chain(anonymous).map(AsRef::as_ref).collect()
+    }
+
+    fn spec_of(&self, service: &str) -> Option<&ServiceSpec> {
+        match self.claims.get(&Claim::name(NameOf::Service, service))? {
+            ObjectId::Service(id) => self.services.get(id).map(|it| &it.spec),
+            _ => None,
+        }
+    }
+}
+
+/// Whether the next task of the slot finds the files of this mount again.
+fn outlives_task(mount: &Mount) -> bool {
+    let source = mount.source.as_str();
+    if source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name") {
+        return false;
+    }
+    let driver = mount.volume.as_ref().and_then(|it| it.driver.as_ref());
+    let is_tmpfs = driver.and_then(|it| it.options.get("type")).is_some_and(|it| it == "tmpfs");
+    match mount.kind {
+        MountKind::Volume => !is_tmpfs,
+        MountKind::Bind => HostFolder::of(mount).is_some() && !source.ends_with(".sock"),
+        _ => false,
+    }
+}
