@@ -18,6 +18,9 @@ pub enum App {
     /// MariaDB with `O_DIRECT` on its Unix socket; user `nobody`, trusts every client, creates the
     /// database `app` in the volume `/data` unless it is there, and runs `$INIT_SQL` in it.
     Mariadb,
+    /// RabbitMQ on 5672/tcp, with `amqp-publish`. It names its folder in the volume `/var/lib/rabbitmq` after
+    /// the host.
+    Rabbitmq,
 }
 
 /// Without grant tables, the server needs no system database.
@@ -46,6 +49,24 @@ if [ ! -e "$PGDATA" ]; then
 fi
 exec postgres "$@"
 "#;
+
+const RABBITMQ_PACKAGES: &[&str] = &[
+    "amqp-tools",
+    "erlang-asn1",
+    "erlang-base",
+    "erlang-crypto",
+    "erlang-eldap",
+    "erlang-inets",
+    "erlang-mnesia",
+    "erlang-os-mon",
+    "erlang-public-key",
+    "erlang-runtime-tools",
+    "erlang-ssl",
+    "erlang-syntax-tools",
+    "erlang-tools",
+    "erlang-xmerl",
+    "rabbitmq-server",
+];
 
 const NGINX: &str = r#"
 error_log /dev/stderr;
@@ -90,6 +111,7 @@ impl App {
             Self::Redis => &["redis-server", "redis-tools"],
             Self::Nginx => &["nginx", "nginx-common"],
             Self::Python => &["python3-minimal", "libpython3-stdlib"],
+            Self::Rabbitmq => RABBITMQ_PACKAGES,
             Self::Mariadb => &["mariadb-server-core", "mariadb-client-core"],
             Self::Postgres => {
                 &["postgresql-15", "postgresql-client-15", "libpam0g", "tzdata", "sqlite3"]
@@ -101,7 +123,7 @@ impl App {
     /// takes 0.5 s of CPU time instead of 0.1 s when its modules are not compiled.
     const fn installed(self) -> &'static [&'static str] {
         match self {
-            Self::Redis | Self::Nginx | Self::Postgres | Self::Mariadb => &[],
+            Self::Redis | Self::Nginx | Self::Postgres | Self::Mariadb | Self::Rabbitmq => &[],
             Self::Python => &[
                 "/usr/bin/python3",
                 "-m",
@@ -142,6 +164,7 @@ impl App {
                 files.add_directory("run/mysqld", 0o777);
                 files.add_directory("data", 0o777);
             }
+            Self::Rabbitmq => files.add_directory("var/lib/rabbitmq", 0o755),
             Self::Python => files.add_file("srv/index.html", 0o644, "it works\n".into()),
             Self::Postgres => {
                 let passwd = "root:x:0:0:root:/root:/bin/sh\npostgres:x:999:999::/data:/bin/sh\n";
@@ -187,6 +210,18 @@ impl App {
                 stop_signal: "SIGINT".into(),
                 exposed: words(&["8000/tcp"]),
                 healthcheck: words(&["CMD", "python3", "-c", PYTHON_CHECK]),
+                ..Config::default()
+            },
+            Self::Rabbitmq => Config {
+                cmd: words(&["rabbitmq-server"]),
+                env: words(&[
+                    "PATH=/usr/lib/rabbitmq/bin:/usr/bin:/bin",
+                    "HOME=/var/lib/rabbitmq",
+                    "LANG=C.UTF-8",
+                    "RABBITMQ_LOGS=-",
+                ]),
+                volumes: words(&["/var/lib/rabbitmq"]),
+                exposed: words(&["5672/tcp"]),
                 ..Config::default()
             },
             Self::Mariadb => Config {

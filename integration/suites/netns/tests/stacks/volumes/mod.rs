@@ -8,6 +8,7 @@ mod host_folder;
 mod moves;
 mod placement;
 mod pool_faults;
+mod restarts;
 mod restore_points;
 mod standby;
 mod undo;
