@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 pub use agent::Agent;
 pub use context::Context;
 pub use messages::Packet;
-pub use session::Session;
+pub use session::{LoginSource, Session};
 
 /// Why an input of a build cannot be served.
 #[derive(Debug, thiserror::Error)]

@@ -13,6 +13,14 @@ pub const CONTEXT_HEADER: &str = "dir-name";
 pub const CHECK_AGENT: &str = "/moby.sshforward.v1.SSH/CheckAgent";
 /// The call that carries one connection to an SSH agent.
 pub const FORWARD_AGENT: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
+/// The call that asks for the login of a registry.
+pub const GET_LOGIN: &str = "/moby.filesync.v1.Auth/Credentials";
+
+/// The name under which Docker's configuration has the registry that BuildKit asks for.
+#[must_use]
+pub fn login_domain(host: &str) -> &str {
+    if host == "registry-1.docker.io" { "docker.io" } else { host }
+}
 
 /// A part of a byte stream, or the value of a secret.
 #[derive(Message)]

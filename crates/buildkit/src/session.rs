@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hyper::HeaderMap;
 use prost::Message;
@@ -12,11 +13,17 @@ use tonic::Status;
 
 use crate::context::Selection;
 use crate::grpc::{self, Connection, Request, Response, Scope};
-use crate::messages::{CHECK_AGENT, CONTEXT_HEADER, DIFF_COPY, FORWARD_AGENT, Lookup};
+use crate::messages::{
+    CHECK_AGENT, CONTEXT_HEADER, DIFF_COPY, Data, FORWARD_AGENT, GET_LOGIN, Lookup, login_domain,
+};
 use crate::patterns::Patterns;
 use crate::{Agent, Context, Packet, transfer};
 
 const AGENT_HEADER: &str = "buildkit.ssh.id";
+
+/// Returns the login for a registry as in Docker's X-Registry-Auth header, which the node converts for the
+/// builder. The error is a message for the user.
+pub type LoginSource = fn(String) -> BoxFuture<'static, Result<Vec<u8>, String>>;
 
 /// Everything that the builder can read from this machine during one build.
 #[derive(Debug, Default)]
@@ -25,6 +32,8 @@ pub struct Session {
     pub contexts: BTreeMap<String, Context>,
     /// By id.
     pub agents: BTreeMap<String, Agent>,
+    /// `None` if the options of the build have all its logins.
+    pub logins: Option<LoginSource>,
 }
 
 impl Session {
@@ -58,6 +67,14 @@ impl Session {
             FORWARD_AGENT => {
                 let agent = self.agent(&value(AGENT_HEADER))?;
                 agent.forward(body).await.map(grpc::response)
+            }
+            GET_LOGIN => {
+                let logins =
+                    self.logins.ok_or_else(|| Status::not_found("the build has its logins"))?;
+                let lookup: Lookup = grpc::decode(&grpc::message(body).await?)?;
+                let domain = login_domain(&lookup.key).to_owned();
+                let header = logins(domain).await.map_err(Status::failed_precondition)?;
+                Ok(grpc::reply(&Data { data: header.into() }))
             }
             other => Err(Status::unimplemented(other)),
         }

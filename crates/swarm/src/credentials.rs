@@ -81,23 +81,6 @@ pub(crate) async fn of_image(image: &str) -> anyhow::Result<Sensitive> {
     of_registry(image.domain()).await
 }
 
-/// As [`of_image`], for each registry that the file names, by `HOST[:PORT]` or `docker.io`.
-///
-/// # Errors
-///
-/// When the file is malformed.
-pub(crate) async fn all() -> anyhow::Result<BTreeMap<String, Sensitive>> {
-    let config = read_config()?;
-    let mut all = BTreeMap::new();
-    for key in config.auths.keys().chain(config.cred_helpers.keys()) {
-        let domain = if host(key) == host(HUB) { "docker.io" } else { host(key) };
-        if !all.contains_key(domain) {
-            all.insert(domain.to_owned(), of_registry(domain).await?);
-        }
-    }
-    Ok(all)
-}
-
 fn read_config() -> anyhow::Result<Config> {
     let Some(path) = output::config_path() else { return Ok(Config::default()) };
     let text = match std::fs::read(&path) {
@@ -112,8 +95,10 @@ fn read_config() -> anyhow::Result<Config> {
     }
 }
 
-async fn of_registry(domain: &str) -> anyhow::Result<Sensitive> {
-    let entry = find(read_config()?, domain).await;
+/// As [`of_image`], for `HOST[:PORT]` or `docker.io`.
+pub(crate) async fn of_registry(domain: &str) -> anyhow::Result<Sensitive> {
+    let config = read_config()?;
+    let entry = find(config, domain).await;
     if entry == Entry::default() {
         return Ok(Sensitive::default());
     }

@@ -246,6 +246,7 @@ impl Build {
         let inputs = Inputs {
             secrets: options.secrets.clone(),
             logins,
+            has_remote_context: !options.context_url.is_empty(),
             pinned_images: options.pinned_images.clone(),
             source,
         };

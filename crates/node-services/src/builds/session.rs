@@ -15,7 +15,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use swarm_buildkit::Packet;
 use swarm_buildkit::messages::{
-    CHECK_AGENT, CONTEXT_HEADER, DIFF_COPY, Data, FORWARD_AGENT, Lookup,
+    CHECK_AGENT, CONTEXT_HEADER, DIFF_COPY, Data, FORWARD_AGENT, GET_LOGIN, Lookup, login_domain,
 };
 use swarm_proto::v1;
 use swarm_runtime::{Auth, BuildLease};
@@ -35,7 +35,6 @@ const ID: &str = "x-docker-expose-session-uuid";
 const SHARED_KEY: &str = "x-docker-expose-session-sharedkey";
 const WRITE_BLOB: &str = "/containerd.services.content.v1.Content/Write";
 const GET_SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
-const GET_LOGIN: &str = "/moby.filesync.v1.Auth/Credentials";
 const AUTH_PREFIX: &str = "/moby.filesync.v1.Auth/";
 /// How long a build waits for the session that it names.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +45,8 @@ pub(super) struct Inputs {
     pub(super) secrets: BTreeMap<String, v1::Sensitive>,
     /// By `HOST[:PORT]`, or `docker.io`.
     pub(super) logins: BTreeMap<String, Auth>,
+    /// The context is a URL, so a caller with a session could not send the logins in advance.
+    pub(super) has_remote_context: bool,
     /// Digests by name.
     pub(super) pinned_images: BTreeMap<String, String>,
     pub(super) source: Source,
@@ -174,6 +175,12 @@ impl Session {
                 Source::Tar { attached: Some(caller) },
                 CHECK_AGENT | FORWARD_AGENT | GET_SECRET | GET_LOGIN,
             ) => caller.forward(request).await,
+            (Source::Session { caller, .. }, GET_LOGIN) if inputs.has_remote_context => {
+                let answer = caller.forward(request).await?;
+                let header: Data = grpc::answers(answer).await?.pop().unwrap_or_default();
+                let auth = Auth::from_header(&header.data).map_err(failed("read a login"))?;
+                login_reply(&auth, "its registry")
+            }
             (_, GET_SECRET) => inputs.secret(&key(request).await?.key),
             (_, GET_LOGIN) => inputs.login(&key(request).await?.key),
             // The builder then asks for the login, and fetches tokens itself.
@@ -215,14 +222,17 @@ impl Inputs {
     }
 
     fn login(&self, host: &str) -> Result<Response, Status> {
-        let host = if host == "registry-1.docker.io" { "docker.io" } else { host };
-        let auth = self.logins.get(host).cloned().unwrap_or_default();
-        let (username, secret) = auth.expose().ok_or_else(|| {
-            let text = format!("not supported yet: a registrytoken in a build; log in to {host}");
-            Status::invalid_argument(text)
-        })?;
-        Ok(grpc::reply(&Credentials { username: username.into(), secret: secret.into() }))
+        let host = login_domain(host);
+        login_reply(&self.logins.get(host).cloned().unwrap_or_default(), host)
     }
+}
+
+fn login_reply(auth: &Auth, registry: &str) -> Result<Response, Status> {
+    let (username, secret) = auth.expose().ok_or_else(|| {
+        let text = format!("not supported yet: a registrytoken in a build; log in to {registry}");
+        Status::invalid_argument(text)
+    })?;
+    Ok(grpc::reply(&Credentials { username: username.into(), secret: secret.into() }))
 }
 
 impl Exports {

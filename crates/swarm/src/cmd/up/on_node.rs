@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context;
+use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 use swarm_buildkit::{Agent, Session};
 use swarm_client::{BuildStep, Client, RunningBuild};
@@ -40,12 +41,6 @@ pub(super) async fn build(
             options.pinned_images.extend(earlier.map(|it| (base.to_string(), it.1.clone())));
         }
         out.note(format_args!("Building {}", target.service));
-        if target.folder.is_none() && !options.logins.is_empty() {
-            let registries = Vec::from_iter(options.logins.keys().map(String::as_str)).join(", ");
-            out.note(format_args!(
-                "Its context is a URL, so the node gets your logins for {registries}"
-            ));
-        }
         let digest = run(options, session, client, out).await.with_context(|| failed(target));
         let digest = digest.map_err(credentials::explain)?;
         digests.extend(target.images.iter().map(|image| (image.clone(), digest.clone())));
@@ -84,12 +79,6 @@ async fn options(
             options.logins.insert(image.domain().to_owned(), (&login).into());
         }
     }
-    // The Dockerfile of a Git context is unknown here, so its base images may be in any registry.
-    if target.folder.is_none() {
-        for (registry, login) in credentials::all().await? {
-            options.logins.entry(registry).or_insert_with(|| (&login).into());
-        }
-    }
     Ok(options)
 }
 
@@ -114,6 +103,9 @@ async fn session(
     if let Some(folder) = &target.folder {
         let context = swarm_buildkit::Context::new(folder, target.dockerfile_path.as_deref())?;
         session.contexts.insert("context".to_owned(), context);
+    } else {
+        // The Dockerfile of a Git context is unknown here, and so are the registries of its base images.
+        session.logins = Some(login_on_request);
     }
     for (at, name) in options.local_contexts.iter().enumerate() {
         let context = swarm_buildkit::Context::new(Path::new(&target.contexts[name]), None)?;
@@ -131,6 +123,17 @@ async fn session(
         session.agents.insert(id.to_owned(), agent.with_context(|| format!("build.ssh {id}"))?);
     }
     Ok(session)
+}
+
+fn login_on_request(registry: String) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+    Box::pin(async move {
+        let login = credentials::of_registry(&registry).await.map_err(|why| format!("{why:#}"))?;
+        let header = login.expose().to_vec();
+        if !header.is_empty() {
+            Printer::new().note(format_args!("The build uses your login for {registry}"));
+        }
+        Ok(header)
+    })
 }
 
 /// Returns the digest of the image.
