@@ -23,6 +23,8 @@ use crate::rootfs::Layers;
 use owner::GivenOwner;
 
 const MARK: &str = "filling";
+/// The content of the mark if the image also sets the volume's owner.
+const SETS_OWNER: &[u8] = b"owner";
 
 /// Stack size for recursing into nested directories.
 const STACK: usize = 8 << 20;
@@ -77,8 +79,6 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
     }
     let volume = dir.join(&filling.volume);
     let mark = volume.join(MARK);
-    File::create(&mark)?.sync_all()?;
-    File::open(&volume)?.sync_all()?;
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::RDONLY;
     let data = store::data(dir, &filling.volume);
     let to = open(&data, flags, Mode::empty())?;
@@ -89,11 +89,23 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
     let reserve = if is_mounted { 0 } else { reserve };
     let known = store::read(dir, &filling.volume).map_err(io::Error::other)?;
     let given = GivenOwner::read(&volume)?;
-    let top = if known.is_some_and(|volume| options::is_bind(&volume.options)) {
+    let settings = known.map(|volume| volume.options).unwrap_or_default();
+    // An interrupted copy may have set the owner, which must not count as a program's choice.
+    let was_setting_owner = fs::read(&mark).is_ok_and(|it| it == SETS_OWNER);
+    // A tmpfs has a new root whenever it is mounted.
+    let is_tmpfs = settings.get("type").is_some_and(|it| it == "tmpfs");
+    let top = if options::is_bind(&settings) {
         Top::Preserved
+    } else if was_setting_owner || is_tmpfs {
+        Top::Copied
     } else {
         given.treatment(&to, filling.filler.as_deref())?
     };
+    if !was_setting_owner {
+        fs::write(&mark, if top == Top::Copied { SETS_OWNER } else { &[] })?;
+    }
+    File::open(&mark)?.sync_all()?;
+    File::open(&volume)?.sync_all()?;
     tree::copy(&from, &to, top, &FreeSpace::of(&data, reserve))?;
     if top == Top::Copied {
         given.record(&volume, &to, filling.filler.as_deref())?;

@@ -92,8 +92,8 @@ fn links_are_followed_within_the_image_only() {
     assert_eq!(world.found(), ["bottom", "top"]);
 }
 
-/// Each step but `chown` and `chmod` starts a container whose image has that folder. The owners are those that
-/// Compose 5.5 gives with Docker 26.1.
+/// A step such as `empty5` starts a service whose image has that folder, with that owner. The rule follows
+/// Compose 5.5 with Docker 26.1. `cut` interrupts a copy.
 #[test]
 #[ignore = "needs root"]
 fn later_start_keeps_the_owner_of_an_empty_volume() {
@@ -108,6 +108,7 @@ fn later_start_keeps_the_owner_of_an_empty_volume() {
         ("empty0 files5", "5 755 5"),
         ("files5 empty0", "5 755 5"),
         ("chown plain", "0 755"),
+        ("chown cut files5", "5 755 5"),
     ] {
         let world = World::new();
         for (name, user) in [("empty0", 0), ("empty5", 5), ("files5", 5)] {
@@ -124,6 +125,7 @@ fn later_start_keeps_the_owner_of_an_empty_volume() {
             match step {
                 "chown" => chown(&data, Some(1000), None).unwrap(),
                 "chmod" => fs::set_permissions(&data, fs::Permissions::from_mode(0o777)).unwrap(),
+                "cut" => fs::write(world.volumes.join("data").join(MARK), SETS_OWNER).unwrap(),
                 "plain" => world.fill("/empty0").unwrap(),
                 folder => world.fill_for(&format!("/{folder}"), Some(folder.into())).unwrap(),
             }
