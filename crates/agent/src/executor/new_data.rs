@@ -4,11 +4,12 @@
 //! as setting up once it has written to a folder that was empty at its start.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swarm_runtime::Status;
+use swarm_types::spec::mount::MountKind;
 use swarm_types::{Task, TaskId};
 use tokio::time::timeout;
 
@@ -43,6 +44,9 @@ impl Containerd {
         if !matches!(self.check(task).await, Ok(Some(check)) if check.has_default_intervals) {
             return;
         }
+        if self.may_keep_data_in_memory(task).await {
+            return;
+        }
         // A start is repeated after a crash of the daemon, and the process may have written since.
         if matches!(self.runtime.status(task.id.as_str()).await, Ok(Status::Running { .. })) {
             return;
@@ -62,6 +66,17 @@ impl Containerd {
                 before.iter().all(|it| empty.contains(it))
             }
         }
+    }
+
+    /// A test database with a tmpfs at its image's `VOLUME` is new at each start.
+    async fn may_keep_data_in_memory(&self, task: &Task) -> bool {
+        let Some(spec) = task.spec().container() else { return false };
+        let Ok(image) = self.runtime.image_config_of(task.id.as_str()).await else { return true };
+        let volumes = image.metadata().volumes;
+        spec.mounts.iter().filter(|it| it.kind == MountKind::Tmpfs).any(|mount| {
+            let target = Path::new(&mount.target);
+            volumes.iter().any(|it| target.starts_with(it) || Path::new(it).starts_with(target))
+        })
     }
 
     async fn empty_folders(&self, task: TaskId) -> Option<Vec<PathBuf>> {
