@@ -7,22 +7,20 @@
 
 mod choice;
 
-use std::iter;
-
-use swarm_types::object::folder::HostFolder;
+use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::task::data_hostname;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{SLOT, anonymous_prefix};
-use swarm_types::{ObjectId, Refusal, Task, TaskState, Volume};
+use swarm_types::{ObjectId, Refusal, Service, Task, TaskState, Volume};
 
 use super::{Txn, Writer};
 use crate::attributes::Attribute;
 use crate::claims::{Claim, NameOf};
 use crate::index::Tables;
-use choice::{Candidate, Recorded};
+use choice::{Candidate, Mounted, Recorded};
 
 impl Txn {
     /// Sets the host name of an assigned task that has its image guards. Returns the name by which its data
@@ -98,20 +96,16 @@ impl Tables {
         let service = &task.template.service_annotations;
         let volumes = task.volumes.iter().filter(|it| it.image_guard.is_some());
         let volumes = volumes.filter_map(|it| self.volume_by_name(&it.mount.name));
-        let volumes = Vec::from_iter(volumes.map(AsRef::as_ref));
-        let own = self.candidate(service, task.spec(), &volumes, task.slot);
-
-        let others = self.services_having(Attribute::InStack(service.stack().to_owned()));
-        let others = others.map(|it| &it.spec).filter(|it| it.annotations.name != service.name);
-        let others = others.map(|it| {
-            self.candidate(
-                &it.annotations,
-                &it.task,
-                &self.written_volumes(it, task.slot),
-                task.slot,
-            )
-        });
-        let candidates = Vec::from_iter(iter::once(own).chain(others));
+        let volumes: Vec<&Volume> = volumes.map(AsRef::as_ref).collect();
+        let mut candidates = vec![self.candidate(service, task.spec(), &volumes, task.slot)];
+        for other in self.services_having(Attribute::InStack(service.stack().to_owned())) {
+            let spec = &other.spec;
+            if spec.annotations.name != service.name {
+                let volumes = self.written_volumes(spec, task.slot);
+                let candidate = self.candidate(&spec.annotations, &spec.task, &volumes, task.slot);
+                candidates.push(Candidate { is_retired: is_retired(other), ..candidate });
+            }
+        }
         choice::known_as(&candidates, &service.name)
     }
 
@@ -122,40 +116,74 @@ impl Tables {
         volumes: &[&'t Volume],
         slot: u64,
     ) -> Candidate<'t> {
-        // A service of another stack keeps its name while it writes to the same data.
-        let stranger =
-            |name: &str| self.spec_of(name).filter(|it| it.annotations.stack() != service.stack());
+        let mounts = task.container().map_or(&[][..], |it| it.mounts.as_slice());
         let mut records = Vec::new();
         for volume in volumes {
-            let writes =
-                |spec| self.written_volumes(spec, slot).iter().any(|it| it.id == volume.id);
             for it in volume.images.iter().filter(|it| !it.known_as.is_empty()) {
-                if !stranger(&it.service).is_some_and(writes) {
-                    records.push(Recorded {
-                        service: &it.service,
-                        image: &it.image,
-                        known_as: &it.known_as,
-                    });
+                let writes = |spec: &ServiceSpec| {
+                    self.written_volumes(spec, slot).iter().any(|other| other.id == volume.id)
+                };
+                if self.stranger(service, &it.service).is_some_and(writes) {
+                    continue;
                 }
+                let is_same = mounts.iter().any(|mount| it.targets.contains(&mount.target));
+                records.push(Recorded {
+                    service: &it.service,
+                    image: &it.image,
+                    known_as: &it.known_as,
+                    mounted: if is_same { Mounted::AtSamePath } else { Mounted::Elsewhere },
+                });
             }
         }
         // Ties remain when a volume is restored, so they only count if no volume has a name.
         if records.is_empty() {
             let folders = Vec::from_iter(HostFolder::all(task).filter(|it| it.is_writable));
-            let is_written = |it: &HostFolder| folders.iter().any(|own| own.path == it.path);
-            for it in &self.side.folder_ties {
-                let has_same_data = it.service == service.name || it.folders.iter().any(is_written);
-                if has_same_data && !it.known_as.is_empty() && stranger(&it.service).is_none() {
-                    records.push(Recorded {
-                        service: &it.service,
-                        image: &it.image,
-                        known_as: &it.known_as,
-                    });
-                }
-            }
+            let ties = self.side.folder_ties.iter();
+            records.extend(ties.filter_map(|tie| self.recorded_in(tie, service, &folders)));
         }
         let image = task.container().map_or("", |it| it.image.as_str());
-        Candidate { service: &service.name, stack: service.stack(), image, records }
+        let stack = service.stack();
+        Candidate { service: &service.name, stack, image, is_retired: false, records }
+    }
+
+    /// The name that a tie has for a service that writes to these folders.
+    fn recorded_in<'t>(
+        &self,
+        tie: &'t FolderTie,
+        service: &Annotations,
+        folders: &[HostFolder],
+    ) -> Option<Recorded<'t>> {
+        let shared = tie.folders.iter().find(|it| folders.iter().any(|own| own.path == it.path));
+        let mut known_as = tie.known_as.as_str();
+        let mut mounted = Mounted::NoLonger;
+        if let Some(shared) = shared {
+            let writes =
+                |spec: &ServiceSpec| HostFolder::all(&spec.task).any(|it| it.path == shared.path);
+            if self.stranger(service, &tie.service).is_some_and(writes) {
+                return None;
+            }
+            // The tie's service has left this folder for another one, and got a new name there.
+            let has_left = self.service_named(&tie.service).is_some_and(|it| !writes(&it.spec));
+            if has_left && !tie.formerly_known_as.is_empty() {
+                known_as = tie.formerly_known_as.as_str();
+            }
+            mounted =
+                if folders.contains(shared) { Mounted::AtSamePath } else { Mounted::Elsewhere };
+        } else if tie.service != service.name {
+            return None;
+        }
+        if known_as.is_empty() {
+            return None;
+        }
+        Some(Recorded { service: &tie.service, image: &tie.image, known_as, mounted })
+    }
+
+    /// The spec of the service with that name, if it is in another stack than `service` and may run. Such a
+    /// service keeps its name while it writes to the same data.
+    fn stranger(&self, service: &Annotations, name: &str) -> Option<&ServiceSpec> {
+        let other = self.service_named(name)?;
+        let is_stranger = other.spec.annotations.stack() != service.stack() && !is_retired(other);
+        is_stranger.then_some(&other.spec)
     }
 
     /// The tracked volumes that a slot of the spec writes to.
@@ -168,12 +196,17 @@ impl Tables {
         named.chain(anonymous).map(AsRef::as_ref).collect()
     }
 
-    fn spec_of(&self, service: &str) -> Option<&ServiceSpec> {
-        match self.claims.get(&Claim::name(NameOf::Service, service))? {
-            ObjectId::Service(id) => self.services.get(id).map(|it| &it.spec),
+    fn service_named(&self, name: &str) -> Option<&Service> {
+        match self.claims.get(&Claim::name(NameOf::Service, name))? {
+            ObjectId::Service(id) => self.services.get(id).map(AsRef::as_ref),
             _ => None,
         }
     }
+}
+
+/// A careful user scales a service to 0 before another one takes over its data.
+fn is_retired(service: &Service) -> bool {
+    service.removal.is_some() || service.spec.mode == ServiceMode::Replicated { replicas: 0 }
 }
 
 /// Whether the next task of the slot finds the files of this mount again.

@@ -43,6 +43,11 @@ impl Txn {
         let followed = own.or_else(|| tables.folder_ties(user.stack).iter().find(is_shared));
         let recorded = followed.map_or(node, |it| it.node);
         let mut tie = user.tie(recorded, &self.need::<Node>(node)?.description.hostname);
+        if let Some(own) = own {
+            let former =
+                if own.known_as == known_as { &own.formerly_known_as } else { &own.known_as };
+            tie.formerly_known_as.clone_from(former);
+        }
         tie.known_as = known_as;
         let earlier = own.into_iter().flat_map(|it| &it.folders);
         let earlier = earlier.filter(|it| it.is_writable && !user.folders.contains(it));

@@ -78,6 +78,8 @@ pub struct FolderTie {
     pub image: String,
     /// As [`ImageRecord::known_as`](super::volume_image::ImageRecord::known_as).
     pub known_as: String,
+    /// The name before that one, which the folders of earlier tasks still have; empty if it never changed.
+    pub formerly_known_as: String,
 }
 
 /// A mounted path that other nodes do not have: a folder, or a device such as a USB stick.
@@ -238,6 +240,7 @@ impl<'s> FolderUse<'s> {
             folders: self.folders.clone(),
             image: self.image.to_owned(),
             known_as: String::new(),
+            formerly_known_as: String::new(),
         }
     }
 }

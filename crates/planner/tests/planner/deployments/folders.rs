@@ -76,6 +76,20 @@ fn host_name_stays_with_the_folder_when_its_project_is_renamed() {
 }
 
 #[test]
+fn host_name_stays_with_the_folder_when_another_service_takes_it_over() {
+    let (mut rig, nodes) = cluster();
+    up(&mut rig, &stack([db("db", "")]), nodes[0]);
+    let first = task(&rig, "db").default_hostname();
+    let mut moved = db("db", "");
+    container(&mut moved.spec).mounts[0].source = "/srv/new".to_owned();
+
+    up(&mut rig, &stack([moved, db("old", "")]), nodes[0]);
+
+    assert_eq!(task(&rig, "old").default_hostname(), first);
+    assert_ne!(task(&rig, "db").default_hostname(), first);
+}
+
+#[test]
 fn service_returns_to_its_folder() {
     for host in ["", "!=n2"] {
         for case in ["update", "down", "scale", "rename"] {

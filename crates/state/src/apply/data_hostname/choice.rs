@@ -13,6 +13,8 @@ pub(super) struct Candidate<'a> {
     pub(super) service: &'a str,
     pub(super) stack: &'a str,
     pub(super) image: &'a str,
+    /// It has no replicas, or is being removed.
+    pub(super) is_retired: bool,
     /// Oldest first.
     pub(super) records: Vec<Recorded<'a>>,
 }
@@ -22,11 +24,25 @@ pub(super) struct Recorded<'a> {
     pub(super) service: &'a str,
     pub(super) image: &'a str,
     pub(super) known_as: &'a str,
+    pub(super) mounted: Mounted,
+}
+
+/// Where the candidate mounts the data, compared to the service of the record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Mounted {
+    /// The record is that of a host folder which the candidate has left, or which its user has moved.
+    NoLonger,
+    Elsewhere,
+    AtSamePath,
 }
 
 /// Why a service may take a recorded name. The weakest reason comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
+    /// It has another name and image, but mounts the data at the same path.
+    Path,
+    /// It had the name on data that it no longer mounts.
+    FormerData,
     /// The service was renamed, and runs the same program.
     Program,
     /// It has the same name in another stack, as in a fork.
@@ -35,6 +51,19 @@ enum Likeness {
     KeyAndProgram,
     /// The record is its own.
     Service,
+    /// It also was the first to have the name, so its data is the original.
+    Origin,
+}
+
+/// The strength of a claim to a name. Earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    may_run: bool,
+    likeness: Likeness,
+    mounted: Mounted,
+    /// `test_db` fits the record of `shop_test_db` better than `db` does.
+    key_length: usize,
+    position: usize,
 }
 
 /// The name that one of the `candidates` gets.
@@ -42,10 +71,19 @@ pub(super) fn known_as(candidates: &[Candidate<'_>], service: &str) -> String {
     let mut claims = Vec::new();
     for candidate in candidates {
         for (position, record) in candidate.records.iter().enumerate() {
-            if let Some(likeness) = likeness(candidate, record) {
-                // After a rename, the successor's record is the later one.
-                claims.push((Reverse((likeness, position)), candidate.service, record.known_as));
+            let Some(likeness) = likeness(candidate, record) else { continue };
+            if has_passed_on(record, &candidate.records[position + 1..], candidates) {
+                continue;
             }
+            let is_by_key = matches!(likeness, Likeness::Key | Likeness::KeyAndProgram);
+            let rank = Rank {
+                may_run: !candidate.is_retired,
+                likeness,
+                mounted: record.mounted,
+                key_length: if is_by_key { candidate.service.len() } else { 0 },
+                position,
+            };
+            claims.push((Reverse(rank), candidate.service, record.known_as));
         }
     }
     claims.sort_unstable();
@@ -69,9 +107,26 @@ pub(super) fn known_as(candidates: &[Candidate<'_>], service: &str) -> String {
     name
 }
 
+/// Whether a renamed service has taken the record's name, and still runs.
+fn has_passed_on(
+    record: &Recorded<'_>,
+    later: &[Recorded<'_>],
+    candidates: &[Candidate<'_>],
+) -> bool {
+    later.iter().any(|next| {
+        next.known_as == record.known_as
+            && program(next.image, next.service) == program(record.image, record.service)
+            && candidates.iter().any(|it| it.service == next.service && !it.is_retired)
+    })
+}
+
 fn likeness(candidate: &Candidate<'_>, record: &Recorded<'_>) -> Option<Likeness> {
     if candidate.service == record.service {
-        return Some(Likeness::Service);
+        return Some(match record.mounted {
+            Mounted::NoLonger => Likeness::FormerData,
+            _ if record.known_as == record.service => Likeness::Origin,
+            _ => Likeness::Service,
+        });
     }
     // It includes the `_` after the stack's name.
     let key = candidate.service.strip_prefix(candidate.stack).filter(|it| it.starts_with('_'));
@@ -82,7 +137,7 @@ fn likeness(candidate: &Candidate<'_>, record: &Recorded<'_>) -> Option<Likeness
         (true, true) => Some(Likeness::KeyAndProgram),
         (true, false) => Some(Likeness::Key),
         (false, true) => Some(Likeness::Program),
-        (false, false) => None,
+        (false, false) => (record.mounted == Mounted::AtSamePath).then_some(Likeness::Path),
     }
 }
 
@@ -98,16 +153,22 @@ fn program(image: &str, service: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Parses `SERVICE IMAGE: SERVICE IMAGE KNOWN_AS, ...`.
+    /// Parses `SERVICE IMAGE: SERVICE IMAGE KNOWN_AS [same|left], ...`. A leading `-` retires the service.
     fn candidate(text: &str) -> Candidate<'_> {
-        let (own, records) = text.split_once(':').unwrap();
+        let is_retired = text.starts_with('-');
+        let (own, records) = text.trim_start_matches('-').split_once(':').unwrap();
         let (service, image) = own.split_once(' ').unwrap();
         let records = records.split_terminator(',').map(|record| {
             let words = Vec::from_iter(record.split_whitespace());
-            Recorded { service: words[0], image: words[1], known_as: words[2] }
+            let mounted = match words.get(3).copied() {
+                Some("same") => Mounted::AtSamePath,
+                Some(_) => Mounted::NoLonger,
+                None => Mounted::Elsewhere,
+            };
+            Recorded { service: words[0], image: words[1], known_as: words[2], mounted }
         });
         let stack = service.split_once('_').unwrap().0;
-        Candidate { service, stack, image, records: records.collect() }
+        Candidate { service, stack, image, is_retired, records: records.collect() }
     }
 
     #[test]
@@ -152,6 +213,33 @@ mod tests {
                 "a copy beside its original",
                 "a_copy rabbit: a_mq rabbit a_mq; a_mq rabbit: a_mq rabbit a_mq",
                 "a_copy a_mq",
+            ),
+            ("renamed, with another image", "a_new custom: a_mq rabbit a_mq same", "a_mq"),
+            (
+                "renamed, with a helper of the same image",
+                "a_admin rabbit: a_mq rabbit a_mq; a_new rabbit: a_mq rabbit a_mq same",
+                "a_admin a_mq",
+            ),
+            (
+                "scaled to 0 first",
+                "-a_mq rabbit: a_mq rabbit a_mq; a_new rabbit: a_mq rabbit a_mq",
+                "a_mq#2 a_mq",
+            ),
+            ("a moved folder", "a_mq rabbit: a_mq rabbit first left", "first"),
+            (
+                "another service takes over the folder",
+                "a_mq rabbit: a_mq rabbit a_mq left; a_old rabbit: a_mq rabbit a_mq",
+                "a_mq#2 a_mq",
+            ),
+            (
+                "the original returns beside its copy",
+                "a_copy rabbit: a_mq rabbit a_mq, a_copy rabbit a_mq; a_mq rabbit: a_mq rabbit a_mq",
+                "a_copy a_mq",
+            ),
+            (
+                "fork with similar keys",
+                "b_db pg: a_db pg d, a_test_db pg t; b_test_db pg: a_db pg d, a_test_db pg t",
+                "d t",
             ),
             ("exchange", "a_x rabbit: a_y rabbit a_y; a_y rabbit: a_x rabbit a_x", "a_y a_x"),
         ] {

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use mkimage::{App, Config, Format, Image, Layers, Tree};
 use netns_test::{Cluster, Repository};
-use node_test::until;
+use node_test::{Ran, until};
 
 use super::Rig;
 use crate::files::Folder;
@@ -43,6 +44,7 @@ services:
     volumes: ["data:/var/lib/rabbitmq"]
 volumes:
   data:
+    labels: {swarm.volume.history: 1h}
 "#;
 
 /// As in the official image, a temporary server runs the scripts that fill a new database.
@@ -168,13 +170,16 @@ fn rabbitmq_keeps_its_messages() {
     rig.run("stack backup shop");
     rig.run("up -p rescue --data-from shop");
     has_messages("rescue_broker", "a fork");
-    let found = rig.swarm(&format!("inspect {name}"));
-    assert!(!found.stdout.contains("rescue_broker"), "{found}");
+    let socket = format!("--host=unix://{}/m1/run/docker.sock", rig.cluster.dir().display());
+    let inspect = [socket.as_str(), "container", "inspect", "--format={{.Name}}", name.as_str()];
+    let found =
+        Ran::new("docker".to_owned(), &Command::new("docker").args(inspect).output().unwrap());
+    assert!(found.ok().starts_with("/shop_broker.1."), "{found}");
     rig.run("down -p rescue");
 
     // Nothing but the backup has the first name now.
     rig.run("down -p shop");
-    until("the volume is removed", || match rig.swarm("volume rm shop_data") {
+    until("the volume is removed", || match rig.swarm("volume rm --purge shop_data") {
         ran if ran.code == Some(0) => Ok(()),
         ran => Err(ran.to_string()),
     });
