@@ -27,7 +27,8 @@ const MAX_RETRIES: usize = 6;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long the receiver may take to sync the last pass of a move, while the service is stopped.
 const LAST_SYNC_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a move sends each volume's history while the tasks still run. The rest stays on this node.
+/// How long a move sends a volume's history before its first copy, and again after it, while the tasks still run.
+/// The rest stays on this node.
 const HISTORY_TIME: Duration = Duration::from_secs(300);
 
 pub(super) type Copied<'a> = BoxFuture<'a, Result<(), CopyFailure>>;
@@ -199,16 +200,26 @@ struct PooledMove<'j> {
     history_since: Option<tokio::time::Instant>,
 }
 
+impl PooledMove<'_> {
+    const fn budget(&self, started: tokio::time::Instant) -> Budget {
+        let rate_limit = self.rate_limit;
+        Budget { started, time: HISTORY_TIME, rate_limit, backfill_rate: rate_limit }
+    }
+}
+
 impl Copier for PooledMove<'_> {
     fn precopy<'a>(&'a mut self, _: &'a Writers) -> Copied<'a> {
         Box::pin(async move {
             let rate_limit = self.rate_limit;
             if self.increments.common.is_none() {
+                // A node that once had the volume may still have part of its history. A copy that didn't build
+                // on that would share no block with it.
+                let budget = self.budget(tokio::time::Instant::now());
+                self.increments.send_history(budget).await;
                 self.increments.send_current(rate_limit).await?;
             }
             let started = *self.history_since.get_or_insert_with(tokio::time::Instant::now);
-            let budget =
-                Budget { started, time: HISTORY_TIME, rate_limit, backfill_rate: rate_limit };
+            let budget = self.budget(started);
             self.increments.send_history(budget).await;
             self.increments.send_current(rate_limit).await
         })
