@@ -45,6 +45,8 @@ pub struct ClusterVolume {
     pub history: Option<Duration>,
     /// Why its history falls short of that period.
     pub history_fault: Option<ProtectionFault>,
+    /// It is due to move into its node's pool or out of it, or is moving there.
+    pub needs_conversion: bool,
 }
 
 impl ClusterVolume {
@@ -122,6 +124,7 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             hostname: it.hostname,
             problem: it.problem.map(field::fault),
             services: it.services,
+            needs_conversion: it.needs_conversion,
             history: it.history_ns.map(Duration::from_nanos),
             history_fault: it.history_fault.map(field::fault),
             faults: it.faults.into_iter().map(field::fault).collect(),
@@ -212,6 +215,15 @@ pub enum Writers {
     Stop,
 }
 
+/// How to treat a change of labels that takes volumes out of their pool, and so stops their services once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LeavingPool {
+    /// Return an error with the code `Unconfirmed`.
+    Refuse,
+    /// Make the change.
+    Allow,
+}
+
 impl Client {
     /// The volumes that services mount or have mounted, sorted by name.
     ///
@@ -250,21 +262,28 @@ impl Client {
         })
     }
 
-    /// Sets and removes labels of a volume, and restarts no task. Returns the warnings for the user.
+    /// Sets and removes labels of a volume. Returns the warnings for the user.
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`] if the resulting labels are invalid.
+    /// [`ClientError::Refused`] if the resulting labels are invalid, or because of `leaving`.
     pub fn update_volume_labels(
         &self,
         id: VolumeId,
         set: BTreeMap<String, String>,
         remove: Vec<String>,
+        leaving: LeavingPool,
     ) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let id = field::put_id(id);
-            let request =
-                v1::UpdateVolumeLabelsRequest { request_id: request_id(), id, set, remove };
+            let may_leave_pool = leaving == LeavingPool::Allow;
+            let request = v1::UpdateVolumeLabelsRequest {
+                request_id: request_id(),
+                id,
+                set,
+                remove,
+                may_leave_pool,
+            };
             Ok(call!(self.control().update_volume_labels(request))?.warnings)
         })
     }

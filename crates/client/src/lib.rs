@@ -115,7 +115,7 @@ pub use builds::{BuildStep, BuilderConnection, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
 pub use cluster_volumes::{
-    ClusterVolume, Writers, copy_role, is_stale_copy, pool_of, pool_use, volume_state,
+    ClusterVolume, LeavingPool, Writers, copy_role, is_stale_copy, pool_of, pool_use, volume_state,
 };
 pub use container_lookup::pick_container;
 pub use containers::{

@@ -243,21 +243,32 @@ impl Client {
         id: OperationId,
         mut progress: impl FnMut(&Operation),
     ) -> Result<Option<EndedOperation>, ClientError> {
-        let mut last_answer = Instant::now();
         loop {
-            match self.cluster_volumes(Consistency::Linearizable).await {
-                Err(error) if error.may_pass() && last_answer.elapsed() < NO_LEADER_TIMEOUT => {}
-                answer => {
-                    let volumes = answer?.value;
-                    let Some(operation) = running(&volumes, id) else {
-                        let outcome = joint_outcome(&volumes, id);
-                        return Ok(outcome.map(|outcome| EndedOperation { outcome, volumes }));
-                    };
-                    progress(operation);
-                    last_answer = Instant::now();
-                }
-            }
+            let volumes = self.poll_volumes().await?;
+            let Some(operation) = running(&volumes, id) else {
+                let outcome = joint_outcome(&volumes, id);
+                return Ok(outcome.map(|outcome| EndedOperation { outcome, volumes }));
+            };
+            progress(operation);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The current [`Self::cluster_volumes`]. Waits through elections and restarts of the manager.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::cluster_volumes`], after 60 s without an answer.
+    pub fn poll_volumes(&self) -> BoxFuture<'_, Result<Vec<ClusterVolume>, ClientError>> {
+        Box::pin(async move {
+            let started = Instant::now();
+            loop {
+                match self.cluster_volumes(Consistency::Linearizable).await {
+                    Err(error) if error.may_pass() && started.elapsed() < NO_LEADER_TIMEOUT => {}
+                    answer => return Ok(answer?.value),
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
     }
 }

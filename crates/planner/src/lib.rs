@@ -130,8 +130,8 @@ mod volumes;
 pub use admission::image_metadata::{ImageReadings, images_to_read};
 pub use admission::restore::{StackRestorePlan, StackRestoreRequest, admit_restore};
 pub use admission::{
-    AdmissionContext, Rejection, Submission, Submitted, admit, admit_spec, authorize_write,
-    retry_warnings,
+    AdmissionContext, Rejection, Submission, Submitted, admit, admit_spec, as_proposed,
+    authorize_write, retry_warnings,
 };
 pub use allocate::default_mtu;
 pub use deployment::{
@@ -169,6 +169,7 @@ pub use volumes::history::history_policies;
 pub use volumes::history_status::{HistoryStatus, history_statuses};
 pub use volumes::members::{check_per_node, check_reset};
 pub use volumes::operations::auto_failover::delay_failovers;
+pub use volumes::pool::{departures, pending_conversions};
 pub use volumes::recovery::lost_with;
 pub use volumes::{
     JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,

@@ -401,6 +401,21 @@ pub(crate) mod span {
     }
 }
 
+/// Any number of durations.
+pub(crate) mod spans {
+    use std::time::Duration;
+
+    use super::{Decoded, span};
+
+    pub(crate) fn enc(it: &[Duration]) -> Vec<u64> {
+        it.iter().map(span::enc).collect()
+    }
+
+    pub(crate) fn dec(it: Vec<u64>, name: &str) -> Decoded<Vec<Duration>> {
+        it.into_iter().map(|it| span::dec(it, name)).collect()
+    }
+}
+
 /// A point in time.
 pub(crate) mod time {
     use super::{Decoded, Time};

@@ -49,9 +49,11 @@ pub enum RefusalCode {
     CommandNotExecutable,
     /// The cluster has no backup repository.
     NoRepository,
+    /// The change stops services, and the request does not say that the user has agreed.
+    Unconfirmed,
 }
 
-const WORDS: [(RefusalCode, &str); 18] = [
+const WORDS: [(RefusalCode, &str); 19] = [
     (RefusalCode::OutOfSequence, "out-of-sequence"),
     (RefusalCode::TasksEnd, "tasks-end"),
     (RefusalCode::BudgetExceeded, "budget-exceeded"),
@@ -70,6 +72,7 @@ const WORDS: [(RefusalCode, &str); 18] = [
     (RefusalCode::CommandNotFound, "command-not-found"),
     (RefusalCode::CommandNotExecutable, "command-not-executable"),
     (RefusalCode::NoRepository, "no-repository"),
+    (RefusalCode::Unconfirmed, "unconfirmed"),
 ];
 
 impl RefusalCode {

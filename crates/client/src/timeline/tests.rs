@@ -346,6 +346,7 @@ fn stack_has_its_own_volumes_and_names_the_external_ones() {
         ClusterVolume {
             history: None,
             history_fault: None,
+            needs_conversion: false,
             volume,
             state: VolumeState::Ready,
             node: Some(HOME),

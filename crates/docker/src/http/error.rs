@@ -129,6 +129,7 @@ const fn dockers_text(code: RefusalCode) -> Option<&'static str> {
         | RefusalCode::DiskFull
         | RefusalCode::NameTaken
         | RefusalCode::NoRepository
+        | RefusalCode::Unconfirmed
         | RefusalCode::RegistryDenied
         | RefusalCode::FileMissing
         | RefusalCode::CommandNotFound

@@ -4,7 +4,8 @@
 use swarm_planner::{
     HistoryStatus, VolumeState, VolumeStatus, check_disruption, check_orphaned_writer,
     check_per_node, check_reset, check_volume_writers, history_statuses, lost_with,
-    missing_repository, obsolete_copies, scope_change, tied_services, volume_statuses,
+    missing_repository, obsolete_copies, pending_conversions, scope_change, tied_services,
+    volume_statuses,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -27,9 +28,11 @@ impl Control {
         let clock = self.core.raft.clock();
         let statuses = volume_statuses(&view.snapshot).into_iter();
         let histories = history_statuses(&view.snapshot, clock.wall());
+        let conversions = pending_conversions(&view.snapshot);
         let volumes = Vec::from_iter(statuses.map(|status| {
             let history = histories.get(&status.volume.id);
-            listed(&view.snapshot, status, history, clock)
+            let needs_conversion = conversions.contains_key(&status.volume.id);
+            v1::ListedVolume { needs_conversion, ..listed(&view.snapshot, status, history, clock) }
         }));
         Ok(v1::ListVolumesResponse { volumes, applied_index: view.index(), age_ms: view.age_ms })
     }
@@ -192,6 +195,7 @@ fn listed(
         problem: problem.as_ref().map(field::put_fault),
         services,
         copies: copies.into_iter().map(field::put_id).collect(),
+        ..v1::ListedVolume::default()
     }
 }
 

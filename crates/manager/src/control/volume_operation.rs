@@ -1,9 +1,10 @@
 //! Starts and cancels operations on volumes, and changes their labels. The planner decides.
 
 use swarm_planner::{
-    OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
+    OperationRequest, VolumeDecision, as_proposed, cancel_operation, departures, start_operation,
+    update_labels,
 };
-use swarm_proto::{field, v1};
+use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
 use swarm_types::history::RestoreSource;
@@ -21,7 +22,7 @@ impl Control {
         request: RequestId,
         start: v1::StartVolumeOperationRequest,
     ) -> Result<v1::StartVolumeOperationResponse, Status> {
-        use OperationKind::{Check, Cleanup, Standby};
+        use OperationKind::{Check, Cleanup, Convert, Standby};
         let v1::StartVolumeOperationRequest {
             volume,
             stack,
@@ -33,7 +34,7 @@ impl Control {
             ..
         } = start;
         let kind = field::word(start.kind, "kind").map_err(invalid)?;
-        if matches!(kind, Check | Cleanup | Standby) {
+        if matches!(kind, Check | Cleanup | Convert | Standby) {
             return Err(invalid(format!("only the leader starts a {}", kind.as_str())));
         }
         let node = start.node.map(|id| field::id(&id, "node")).transpose().map_err(invalid)?;
@@ -65,6 +66,7 @@ impl Control {
                 return Ok(VolumeDecision::default());
             }
             start_operation(snapshot, &wanted, &mut IdSource::system(), now)
+                .map_err(Status::failed_precondition)
         };
         let warnings = self.decide(request, decide).await?;
         Ok(v1::StartVolumeOperationResponse {
@@ -99,7 +101,9 @@ impl Control {
         request: RequestId,
         id: VolumeId,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
-        let decide = |view: &Snapshot, now| cancel_operation(view, found(view, id)?, now);
+        let decide = |view: &Snapshot, now| {
+            cancel_operation(view, found(view, id)?, now).map_err(Status::failed_precondition)
+        };
         Ok(v1::ChangeVolumeResponse { warnings: self.decide(request, decide).await? })
     }
 
@@ -109,8 +113,19 @@ impl Control {
         id: VolumeId,
         update: v1::UpdateVolumeLabelsRequest,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
-        let decide =
-            |view: &Snapshot, _| update_labels(view, found(view, id)?, &update.set, &update.remove);
+        let decide = |view: &Snapshot, _| {
+            let mut decision = update_labels(view, found(view, id)?, &update.set, &update.remove)
+                .map_err(Status::failed_precondition)?;
+            // The proposal reports a change that the state refuses.
+            let after = view.after(&as_proposed(&self.principal, &decision.changes));
+            let leaving = after.map(|after| departures(view, &after)).unwrap_or_default();
+            if !leaving.is_empty() && !update.may_leave_pool {
+                let refusal = Status::failed_precondition(leaving.join("; "));
+                return Err(RefusalCode::Unconfirmed.on(refusal));
+            }
+            decision.warnings.extend(leaving);
+            Ok(decision)
+        };
         Ok(v1::ChangeVolumeResponse { warnings: self.decide(request, decide).await? })
     }
 
@@ -118,7 +133,7 @@ impl Control {
     async fn decide(
         &self,
         request: RequestId,
-        decide: impl Fn(&Snapshot, ClusterTime) -> Result<VolumeDecision, String>,
+        decide: impl Fn(&Snapshot, ClusterTime) -> Result<VolumeDecision, Status>,
     ) -> Result<Vec<String>, Status> {
         for _ in 0..retry::MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
@@ -126,7 +141,7 @@ impl Control {
                 return Ok(Vec::new());
             }
             let VolumeDecision { expect, changes, warnings } =
-                decide(&snapshot, self.core.raft.now()).map_err(Status::failed_precondition)?;
+                decide(&snapshot, self.core.raft.now())?;
             match self.propose(request, expect, changes).await? {
                 Ok(()) => return Ok(warnings),
                 Err(ProposeError::Refused(Refusal::Stale { .. })) => {}
@@ -144,6 +159,7 @@ fn point_id(request: RequestId) -> OperationId {
     IdSource::keyed(key).draw()
 }
 
-fn found(snapshot: &Snapshot, id: VolumeId) -> Result<&Volume, String> {
-    snapshot.volume(&id).map(AsRef::as_ref).ok_or_else(|| format!("volume {id} not found"))
+fn found(snapshot: &Snapshot, id: VolumeId) -> Result<&Volume, Status> {
+    let missing = || Status::failed_precondition(format!("volume {id} not found"));
+    snapshot.volume(&id).map(AsRef::as_ref).ok_or_else(missing)
 }

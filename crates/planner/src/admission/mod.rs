@@ -43,8 +43,8 @@ pub use spec::{Submitted, admit_spec};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
-    RollbackTarget, draft_rollback, external_volumes, images, is_revival, is_stack_stopped,
-    stays_stopped,
+    RollbackTarget, data_effects, draft_rollback, external_volumes, images, is_revival,
+    is_stack_stopped, stays_stopped,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
@@ -52,6 +52,7 @@ use crate::volumes::images::{
     order_again, release_warning, return_warning, unrecorded_return_warning,
 };
 use crate::volumes::operations::release_point;
+use crate::volumes::pool::departures;
 use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
 
@@ -273,10 +274,7 @@ fn check_deployment(
     cx: AdmissionContext<'_>,
     mut plan: DeployPlan,
 ) -> Result<DeployPlan, Rejection> {
-    let caller = cx.caller.to_string();
-    let is_deployer = !cx.caller.is_admin();
-    let origin = Change::Origin(Box::new(Origin { caller, is_deployer, ..Origin::default() }));
-    let effect = Effect::of(cx.view, &[&[origin], &plan.changes[..]].concat())?;
+    let effect = Effect::of(cx.view, &as_proposed(cx.caller, &plan.changes))?;
     rights::check(&effect, cx.caller)?;
     for (_, service) in effect.services() {
         if !written(&effect.after, service.id, &service.spec).is_empty() {
@@ -285,7 +283,19 @@ fn check_deployment(
         }
     }
     plan.warnings.extend(release_point::plan_warnings(&effect.after));
+    plan.warnings.extend(departures(cx.view, &effect.after));
+    plan.data_effects.extend(data_effects::of_conversions(cx.view, &effect.after));
+    plan.data_effects.sort();
+    plan.data_effects.dedup();
     Ok(plan)
+}
+
+/// The changes with the origin that their proposal will have.
+#[must_use]
+pub fn as_proposed(caller: &Caller, changes: &[Change]) -> Vec<Change> {
+    let is_deployer = !caller.is_admin();
+    let origin = Origin { caller: caller.to_string(), is_deployer, ..Origin::default() };
+    [&[Change::Origin(Box::new(origin))], changes].concat()
 }
 
 fn service_at(view: &Snapshot, id: ServiceId, expected: u64) -> Result<&Service, Refusal> {

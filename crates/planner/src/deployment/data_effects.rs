@@ -11,8 +11,8 @@ use swarm_types::{Task, TaskState};
 use crate::mounts::{concurrency, users_of};
 use crate::orchestrate::surplus_members;
 use crate::sidecars::chain;
-use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::{has_data, planned_volumes};
+use crate::volumes::pool::pending_conversions;
 use crate::volumes::protection::Protection;
 use crate::volumes::writers::{Data, written, written_in};
 
@@ -74,15 +74,19 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
         }
     }
     effects.extend(unprotected(view, after));
-    effects.extend(conversions(after).difference(&conversions(view)).cloned());
     effects
+}
+
+/// The stops of the conversions that a release causes. `after` must know who has made the release, because only
+/// an admin's release takes a volume out of the pool.
+pub(crate) fn of_conversions(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
+    conversions(after).difference(&conversions(view)).cloned().collect()
 }
 
 /// The running services that the pending conversions will stop.
 fn conversions(view: &Snapshot) -> BTreeSet<DataEffect> {
-    let labeled = view.volumes().filter(|it| it.needs_pool());
     let mut effects = BTreeSet::new();
-    for volume in labeled.flat_map(|it| VolumeGroup::of(view, it).unconverted(view)) {
+    for volume in pending_conversions(view).into_values() {
         let tasks = view.tasks_mounting(volume.name()).filter(|it| runs(it));
         effects.extend(tasks.map(|task| DataEffect {
             kind: DataEffectKind::Interrupted,

@@ -9,7 +9,7 @@
 
 mod convergence;
 mod crashes;
-mod data_effects;
+pub(crate) mod data_effects;
 mod declarations;
 mod deploy;
 pub(crate) mod drive;

@@ -7,12 +7,15 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{Fault, ProtectionFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::old_copy::OldCopy;
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClockReading, Volume, VolumeId};
 
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
 use super::{failovers, members, nodes, pools};
+use crate::volumes::operations::last_failure;
+use crate::volumes::pool::{is_pooled, pending_conversions};
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
 use crate::{VolumeState, VolumeStatus, missing_repository};
 
@@ -35,6 +38,8 @@ pub(super) fn problems(
     statuses: &[VolumeStatus],
 ) -> Vec<Problem> {
     let mut all = stale_copies(view, statuses);
+    let pending = pending_conversions(view).into_values();
+    all.extend(pending.filter_map(|it| failed_departure(view, observed, it)));
     for status in statuses {
         let volume = &*status.volume;
         let clock = ClockReading { now: observed.now, ahead: observed.clock_ahead };
@@ -150,6 +155,17 @@ fn no_conversion(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     let key = format!("{}/no_standby", key(volume));
     let waiting = of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "");
     Some(Problem { severity: Severity::Warning, ..waiting.with_fault(&fault) })
+}
+
+/// The volume works where it is, so this is a warning. The other direction is a fault of its history or standby copy.
+fn failed_departure(view: &Snapshot, observed: &Observations, volume: &Volume) -> Option<Problem> {
+    if !is_pooled(view, volume) {
+        return None;
+    }
+    let fault = last_failure(volume, OperationKind::Convert, observed.now)?;
+    let problem = failed(volume, ProblemKind::Conversion, &[fault])?;
+    let cause = volume.node.and_then(|node| nodes::cause(view, node));
+    Some(Problem { severity: Severity::Warning, cause, ..problem })
 }
 
 fn damage(volume: &Volume) -> Option<ProtectionFault> {

@@ -1,13 +1,21 @@
-//! Says which volumes are in their node's pool, and which still need their conversion.
+//! Says which volumes are in their node's pool, and which need a conversion into it or out of it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::Volume;
-use swarm_types::notice::Notice;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
+use swarm_types::{Volume, VolumeId};
 
 use super::group::VolumeGroup;
+
+/// Where a node keeps the files of a copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Storage {
+    Plain,
+    Pool,
+}
 
 /// The current copy as its node reports it.
 fn reported<'v>(view: &'v Snapshot, volume: &Volume) -> Option<&'v ReportedVolume> {
@@ -19,14 +27,24 @@ fn reported<'v>(view: &'v Snapshot, volume: &Volume) -> Option<&'v ReportedVolum
     view.node(&volume.node?)?.volume(name)
 }
 
+/// Where the current copy is; `None` if its node does not report it.
+pub(crate) fn storage(view: &Snapshot, volume: &Volume) -> Option<Storage> {
+    reported(view, volume).map(|it| if it.is_pooled { Storage::Pool } else { Storage::Plain })
+}
+
 /// True if the current copy is known to be in a pool.
 pub(crate) fn is_pooled(view: &Snapshot, volume: &Volume) -> bool {
-    reported(view, volume).is_some_and(|it| it.is_pooled)
+    storage(view, volume) == Some(Storage::Pool)
 }
 
 /// True if the current copy is known to be a plain directory.
-pub(crate) fn is_plain(view: &Snapshot, volume: &Volume) -> bool {
-    reported(view, volume).is_some_and(|it| !it.is_pooled)
+fn is_plain(view: &Snapshot, volume: &Volume) -> bool {
+    storage(view, volume) == Some(Storage::Plain)
+}
+
+/// True if the volume may be the reason for a conversion of its group.
+pub(crate) fn chooses_storage(volume: &Volume) -> bool {
+    volume.needs_pool() || volume.activity.leaves_pool
 }
 
 impl<'v> VolumeGroup<'v> {
@@ -40,11 +58,58 @@ impl<'v> VolumeGroup<'v> {
         self.volumes.iter().any(|it| it.needs_pool())
     }
 
+    /// Where its volumes belong; `None` if each one stays where it is. A volume that has left the pool takes no
+    /// later member of its group with it, because no admin has asked for that.
+    pub(crate) fn wanted_storage(&self, view: &Snapshot) -> Option<Storage> {
+        if self.needs_pool() {
+            return Some(Storage::Pool);
+        }
+        let is_leaving = |it: &&Volume| it.activity.leaves_pool && !is_plain(view, it);
+        self.volumes.iter().any(is_leaving).then_some(Storage::Plain)
+    }
+
+    /// The volumes that its next conversion copies.
+    pub(crate) fn to_convert(&self, view: &Snapshot) -> Vec<&'v Volume> {
+        match self.wanted_storage(view) {
+            // Data that no service changes needs no snapshots.
+            Some(Storage::Pool) if !self.services.is_empty() => self.unconverted(view),
+            Some(Storage::Plain) => {
+                self.volumes.iter().copied().filter(|it| is_pooled(view, it)).collect()
+            }
+            Some(Storage::Pool) | None => Vec::new(),
+        }
+    }
+
     /// The volumes that need a conversion before the group's next snapshot.
     pub(crate) fn unconverted(&self, view: &Snapshot) -> Vec<&'v Volume> {
         let needs_pool = self.needs_pool();
         self.volumes.iter().copied().filter(|it| needs_pool && is_plain(view, it)).collect()
     }
+}
+
+/// The volumes whose conversion is due or running.
+#[must_use]
+pub fn pending_conversions(view: &Snapshot) -> BTreeMap<VolumeId, &Volume> {
+    let choosing = view.volumes().filter(|it| chooses_storage(it) && !view.is_drill());
+    let pending = choosing.flat_map(|it| VolumeGroup::of(view, it).to_convert(view));
+    pending.map(|it| (it.id, it)).collect()
+}
+
+/// Announces each volume that has to leave its pool in `after`, but not in `before`.
+#[must_use]
+pub fn departures(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let known = pending_conversions(before);
+    let pending = pending_conversions(after).into_values();
+    let leaving = pending.filter(|it| is_pooled(after, it) && !known.contains_key(&it.id));
+    let notices = leaving.map(|volume| {
+        Notice::about(volume.name(), |name| {
+            format!(
+                "volume {name} leaves its node's pool: Swarm copies it to a plain directory, which needs \
+                 room on that disk, and then stops its services once for a short time"
+            )
+        })
+    });
+    Notices::from_iter(notices).lines()
 }
 
 /// Announces the conversion of a volume whose group now needs the pool; `None` if it has no plain data.

@@ -8,18 +8,39 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{FailoverFault, ProtectionFault, Remedy};
-use swarm_types::object::volume_operation::StandbyCopy;
+use swarm_types::object::volume_operation::{StandbyCopy, VolumeActivity};
 use swarm_types::spec::node::Availability;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{ClusterTime, Volume, VolumeId};
 
 use super::group::VolumeGroup;
+use super::pool::chooses_storage;
 use crate::node_names::{activation, node_name};
 
 /// How long the tasks of a new volume must be healthy before its first round, unless its interval is shorter.
 pub(super) const INIT_PERIOD: Duration = Duration::from_secs(30);
 /// Age of a volume at which its first round no longer waits for healthy tasks.
 pub(crate) const MAX_FIRST_DELAY: Duration = Duration::from_secs(600);
+/// Number of rounds from which their usual duration is taken.
+const TIMED_ROUNDS: usize = 5;
+
+/// Adds the duration of an incremental round to the latest ones.
+pub(super) fn record_round_time(activity: &mut VolumeActivity, time: Duration) {
+    let times = &mut activity.round_times;
+    times.push(time);
+    times.drain(..times.len().saturating_sub(TIMED_ROUNDS));
+}
+
+/// The median duration of the volume's latest rounds, so that a bulk load doesn't count; `None` before it has had
+/// enough rounds.
+pub(crate) fn usual_round_time(volume: &Volume) -> Option<Duration> {
+    let mut times = volume.activity.round_times.clone();
+    if times.len() < TIMED_ROUNDS {
+        return None;
+    }
+    times.sort_unstable();
+    times.get(times.len() / 2).copied()
+}
 
 /// A warning if the policy asks for a standby copy on a single host.
 pub(crate) fn missing_second_node(
@@ -117,7 +138,10 @@ pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<
     let nodes = BTreeSet::from_iter(changed.filter_map(|it| it.node));
     let on_node = |node| view.volumes_concerning(node).filter(move |it| it.node == Some(node));
     let nearby = nodes.into_iter().flat_map(on_node);
-    nearby.filter(|it| it.activity.standby.is_some() || it.needs_pool()).map(|it| it.id).collect()
+    nearby
+        .filter(|it| it.activity.standby.is_some() || chooses_storage(it))
+        .map(|it| it.id)
+        .collect()
 }
 
 pub(super) fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {

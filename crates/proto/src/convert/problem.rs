@@ -30,6 +30,6 @@ words! {
         RootCertificate, Clock, ClusterBackup, BackupKey, VolumeUnavailable, Backup, Standby,
         Failover, NoBackup, StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused,
         DeploymentFailed, JobFailed, JobOverdue, Route, RouteFailing, Certificate, UnusedVolume,
-        SecondWriter, NotSaved,
+        SecondWriter, NotSaved, Conversion,
     }
 }

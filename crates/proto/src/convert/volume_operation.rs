@@ -30,6 +30,7 @@ mirror!(VolumeActivity {
     min_retention: maybe,
     damaged_snapshot: same,
     is_retired: same,
+    leaves_pool: same,
     standby: maybe,
     moved_from: list,
     old_copies: list,
@@ -40,6 +41,8 @@ mirror!(VolumeActivity {
     quorum_returned_at_ns = quorum_returned_at: maybe_time,
     retry_delay_ns = retry_delay: span,
     min_history_ns = min_history: maybe_span,
+    gave_way_at_ns = gave_way_at: maybe_time,
+    round_times_ns = round_times: spans,
 });
 mirror!(OrphanedWriter { service: same } as { lease_ends_at_ns = lease_ends_at: maybe_time });
 mirror!(ReleasePoint { first: same, last: same, warning: maybe_fault });

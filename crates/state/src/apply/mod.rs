@@ -71,6 +71,8 @@ pub(crate) struct Txn {
     deployer: Option<String>,
     /// The caller that asked for the present group; `None` for the leader.
     author: Option<String>,
+    /// The present group changes a service outside a deployment, so its caller has seen no plan.
+    is_unplanned: bool,
 }
 
 /// Author of a change, which decides which versions of the object increase.
@@ -104,6 +106,8 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
     });
     txn.deployer = origin.filter(|it| it.is_deployer).map(|it| it.caller.clone());
     txn.author = origin.map(|it| it.caller.clone());
+    txn.is_unplanned = changes.iter().any(writes_spec)
+        && !changes.iter().any(|change| matches!(change, Change::CreateDeployment(_)));
     txn.defers_ports = changes.iter().filter(|change| writes_spec(change)).nth(1).is_some();
     changes.iter().try_for_each(|change| {
         txn.turn_to(change);
@@ -182,6 +186,7 @@ impl Txn {
             defers_ports: false,
             deployer: None,
             author: None,
+            is_unplanned: false,
         }
     }
 

@@ -33,6 +33,7 @@ impl Txn {
     ) -> Result<(), Refusal> {
         let mut volume = Volume::clone(self.need::<Volume>(id)?);
         let was_shared = volume.policy().is_shared;
+        let needed_pool = volume.needs_pool();
         let old_retention = volume.policy().retention;
         let is_by_admin = self.author.is_some() && self.deployer.is_none();
         let history = labels.fields.policy.history;
@@ -47,6 +48,11 @@ impl Txn {
             volume.activity.release_point = Some(no_point_until(self.index.saturating_sub(1)));
         }
         volume.annotations.copy_labels(labels);
+        if needed_pool != volume.needs_pool() {
+            // An automatic rollback has no author, and a manual one removes no such label. Docker's
+            // clients and `service update` can't ask the admin about the stop.
+            volume.activity.leaves_pool = needed_pool && is_by_admin && !self.is_unplanned;
+        }
         // This is how a user retries after fixing the cause.
         volume.activity.forget_failures();
         let changes_guards = volume.policy().is_shared != was_shared;

@@ -2,6 +2,7 @@
 
 mod archive;
 mod change;
+pub(crate) mod conversion;
 mod expire;
 mod inspect;
 mod ls;

@@ -111,6 +111,7 @@ pub(crate) mod tests {
             restore_node: None,
             history: None,
             history_fault: None,
+            needs_conversion: false,
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }
     }

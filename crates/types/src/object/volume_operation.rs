@@ -39,13 +39,21 @@ pub struct VolumeActivity {
     /// The history period that a deployer or an automatic rollback has tried to shorten. It applies until
     /// an admin changes the label.
     pub min_history: Option<Duration>,
+    /// An admin has removed the last label that kept its group in the pool, so the group belongs in plain
+    /// directories. It stays set until the group has such a label again, because restoring a leftover
+    /// snapshot makes a pooled copy.
+    pub leaves_pool: bool,
     /// The snapshot whose restore found damage in the repository, or the newest one when a check did;
     /// empty for none. While it is set, each backup is read back.
     pub damaged_snapshot: String,
     /// The newest complete standby copy.
     pub standby: Option<StandbyCopy>,
-    /// Time from the last failed round or conversion to the next attempt; zero after a success.
+    /// How long the last few incremental rounds took, oldest first. A round that sent nothing counts as zero.
+    pub round_times: Vec<Duration>,
+    /// Time from the last failed round or unfinished conversion to the next attempt; zero after a success.
     pub retry_delay: Duration,
+    /// When a conversion last gave up its copy so that other work could start; `None` after a success.
+    pub gave_way_at: Option<ClusterTime>,
     /// The nodes that could not receive a round since the last complete one, the latest last.
     pub failed_targets: Vec<NodeId>,
     /// The copies that their nodes remove without an order of a user, oldest first.
@@ -104,6 +112,7 @@ impl VolumeActivity {
     /// Lets the next round or conversion start at once, and on any node.
     pub fn forget_failures(&mut self) {
         self.retry_delay = Duration::ZERO;
+        self.gave_way_at = None;
         self.failed_targets.clear();
     }
 
@@ -134,7 +143,7 @@ impl VolumeActivity {
 pub enum OperationKind {
     /// Copies a group to another node, and makes those copies current.
     Move,
-    /// Copies the plain volumes of a group into their node's pool, and makes those copies current.
+    /// Copies volumes of a group into their node's pool or out of it, and makes those copies current.
     Convert,
     /// Saves one moment of a group or a stack in the backup repositories.
     Backup,

@@ -308,6 +308,7 @@ fn pooled_cluster() -> Cluster {
         restore_node: None,
         history: None,
         history_fault: None,
+        needs_conversion: false,
     };
     let node_indexes = [(nodes[0].id, 0), (nodes[1].id, 1)].into();
     Cluster { nodes: nodes.into(), node_indexes, volumes: vec![listed], ..Cluster::default() }

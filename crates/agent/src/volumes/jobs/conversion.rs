@@ -1,9 +1,10 @@
-//! Converts plain directories to pooled volumes, as a move whose target is this node's pool.
+//! Converts volumes, as a move within this node: a plain directory goes into the pool, and a pooled volume into
+//! a plain directory.
 
 use std::path::PathBuf;
 
 use swarm_runtime::{NewVolume, StagingDir};
-use swarm_transfer::{Baseline, Folder, Mirror, Writers};
+use swarm_transfer::{Baseline, Folder, Mirror, Usage, Writers};
 use swarm_types::object::volume_operation::PhaseResult;
 use swarm_types::{OperationId, Volume};
 
@@ -18,7 +19,7 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let usages = job.measure(&folders).await?;
     let staging = &job.staging_dir().await?;
     let operation = job.spec.id;
-    let mut needed = 0;
+    let mut needed = Usage::default();
     let mut copiers = Copiers::new();
     for ((volume, source), usage) in job.spec.volumes.iter().zip(sources).zip(usages) {
         if is_published(job.runtime(), volume, operation).await? {
@@ -26,9 +27,20 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
         }
         let name = copy_name(volume).to_owned();
         let copy = NewVolume { name, labels: source.labels, ..NewVolume::default() };
-        let folder = staging.stage_in_pool(copy, 0).await?;
+        let folder = if source.is_pooled {
+            staging.stage(copy).await?
+        } else {
+            staging.stage_in_pool(copy, 0).await?
+        };
         let present = swarm_transfer::usage(&folder).await?;
-        needed += usage.bytes.saturating_sub(present.bytes);
+        // Nothing is copied before all volumes are known to fit.
+        needed.bytes += usage.bytes.saturating_sub(present.bytes);
+        needed.files += usage.files.saturating_sub(present.files);
+        if source.is_pooled {
+            swarm_transfer::check_space(&folder, needed)?;
+        } else {
+            job.runtime().reserve_in_pool(needed.bytes).await?;
+        }
         let mirror = Mirror::new(
             source.mountpoint,
             Box::new(Folder(folder.clone())),
@@ -39,13 +51,12 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
         );
         copiers.push(Box::new(Conversion { mirror, folder, staging, volume, operation }));
     }
-    job.runtime().reserve_in_pool(needed).await?;
     run_phases(job, copiers).await
 }
 
 struct Conversion<'j> {
     mirror: Mirror,
-    /// The new subvolume.
+    /// The files of the new copy.
     folder: PathBuf,
     staging: &'j StagingDir,
     volume: &'j Volume,

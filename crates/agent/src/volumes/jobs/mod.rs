@@ -2,7 +2,7 @@
 //!
 //! The managers list the jobs in the assignments. A job runs while it is listed, and starts again from
 //! its beginning after a restart of the daemon. [`moves`] and [`standby`] send volumes over a [`link`] to
-//! the [`receiver`], pooled ones as [`increments`]. A [`conversion`] is a move into the node's own pool.
+//! the [`receiver`], pooled ones as [`increments`]. A [`conversion`] is a move into or out of the node's pool.
 //! [`backup`] and [`restore`] use restic. [`run`] selects the work, and
 //! [`job`] reports progress and results. A [`barrier`] gives a backup or a [`restore_point`] one instant on
 //! several nodes. [`periodic`] snapshots need no job. Rounds and moves also carry the [`history`].

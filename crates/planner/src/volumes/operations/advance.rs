@@ -32,7 +32,7 @@ pub(super) fn step(
     add_specs: AddSpecs,
 ) -> Step {
     let withdrawn = withdraw(builder.view, running, builder.now)
-        .or_else(|| conversion::withdraw(builder.view, running));
+        .or_else(|| conversion::withdraw(builder.view, running, builder.now));
     if let Some(decision) = withdrawn.or_else(|| follow_source(builder.view, running, builder.now))
     {
         return Step::Decide(decision);

@@ -1,4 +1,4 @@
-//! Chooses the moment at which the plain volumes of a group that needs snapshots move into the pool.
+//! Chooses the moment at which the volumes of a group move into their node's pool, or out of it.
 //!
 //! No user has ordered the stop for a certain time, so it gives way to all work that it could break.
 
@@ -13,6 +13,7 @@ use super::{obsolete, retry};
 use crate::disruption::{check_disruption, stop_order};
 use crate::stack::{newest, services_of};
 use crate::volumes::group::{VolumeGroup, tasks_of};
+use crate::volumes::pool::storage;
 use crate::volumes::standby::{INIT_PERIOD, initializes_until};
 
 /// How often a waiting conversion looks at its services. Their rollouts mark no volume for the planner.
@@ -24,15 +25,16 @@ pub(super) fn delayed_until(
     group: &VolumeGroup<'_>,
     now: ClusterTime,
 ) -> Option<ClusterTime> {
-    let plain = group.unconverted(view);
-    let tasks = tasks_of(view, plain.iter().copied());
+    let volumes = group.to_convert(view);
+    let tasks = tasks_of(view, volumes.iter().copied());
     let stops = Vec::from_iter(tasks.iter().map(|it| stop_order(it, Reason::VolumeOperation)));
     let must_wait = is_changing(view, group)
         || group.volumes.iter().any(|it| it.operation().is_some())
         || check_disruption(view, &stops, now).is_err();
-    let retries = plain.iter().filter_map(|it| retry::conversion_at(it));
-    let starts =
-        group.volumes.iter().filter_map(|it| initializes_until(view, it, INIT_PERIOD, now));
+    let retries = volumes.iter().filter_map(|it| retry::conversion_at(it));
+    // Without a task, the conversion interrupts no program that is still initializing its files.
+    let in_use = if tasks.is_empty() { &[][..] } else { &group.volumes };
+    let starts = in_use.iter().filter_map(|it| initializes_until(view, it, INIT_PERIOD, now));
     let poll = must_wait.then(|| now.after(POLL_INTERVAL));
     retries.chain(starts).chain(poll).max().filter(|at| *at > now)
 }
@@ -54,14 +56,30 @@ fn is_changing(view: &Snapshot, group: &VolumeGroup<'_>) -> bool {
     rolls_out || tasks.iter().any(|it| it.wanted() && it.status.state == TaskState::Starting)
 }
 
-/// Ends a conversion before its stop if the label is gone, or if a release has begun meanwhile. Waiting
-/// instead would keep that release from starting tasks.
-pub(super) fn withdraw(view: &Snapshot, running: &Running<'_>) -> Option<VolumeDecision> {
+/// Forgets that an admin has removed a volume's label while its group still has another one. Whoever removes
+/// the last label decides, and that may be a deployer or a rollback.
+pub(super) fn stay_in_pool(group: &VolumeGroup<'_>) -> Option<VolumeDecision> {
+    let leaving = group.volumes.iter().find(|it| it.activity.leaves_pool)?;
+    group.needs_pool().then(|| {
+        let mut decision = VolumeDecision::default();
+        decision.set(leaving, VolumeActivity { leaves_pool: false, ..leaving.activity.clone() });
+        decision
+    })
+}
+
+/// Ends a conversion before its stop if the labels have changed again, or if a release has begun meanwhile.
+/// Waiting instead would keep that release from starting tasks.
+pub(super) fn withdraw(
+    view: &Snapshot,
+    running: &Running<'_>,
+    now: ClusterTime,
+) -> Option<VolumeDecision> {
     if running.operation.kind != OperationKind::Convert {
         return None;
     }
     let group = VolumeGroup::of(view, running.first);
-    let is_needless = !group.needs_pool();
+    let is_needless =
+        group.wanted_storage(view).is_none_or(|it| Some(it) == storage(view, running.first));
     let gives_way = match running.operation.phase {
         OperationPhase::Copying => is_needless,
         OperationPhase::Stopping => {
@@ -75,6 +93,9 @@ pub(super) fn withdraw(view: &Snapshot, running: &Running<'_>) -> Option<VolumeD
         for &(volume, operation) in &running.volumes {
             let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
             obsolete::leave_unfinished(&mut activity, operation);
+            if !is_needless {
+                retry::record_giving_way(operation, now, &mut activity);
+            }
             decision.set(volume, activity);
         }
         decision

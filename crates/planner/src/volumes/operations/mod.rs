@@ -49,6 +49,7 @@ pub use obsolete::obsolete_copies;
 pub use report::{JobReport, report_job};
 pub(crate) use start::empty_volume;
 pub use start::{OperationRequest, start_operation};
+pub(crate) use timer::last_failure;
 
 use super::standby::affected_by;
 use crate::plan_builder::PlanBuilder;

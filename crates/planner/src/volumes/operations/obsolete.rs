@@ -101,6 +101,20 @@ pub(super) fn leave_standby(activity: &mut VolumeActivity) {
     }
 }
 
+/// Gives up the pooled copies that earlier moves have left on a node to which the volume returns. They may share
+/// few blocks with the new copy, or none, and the source of this move is a newer fallback.
+pub(super) fn leave_earlier_sources(view: &Snapshot, node: NodeId, activity: &mut VolumeActivity) {
+    let copies = view.node(&node).into_iter().flat_map(|it| &it.volumes);
+    for mark in copies.filter(|it| it.is_pooled).filter_map(|it| it.mark) {
+        let mut sources = activity.moved_from.iter();
+        if let Some(index) = sources.position(|it| it.node == node && it.copy == mark.id) {
+            activity.moved_from.remove(index);
+            let copy = named(node, String::new());
+            add(activity, SupersededCopy { generation: mark.generation, ..copy });
+        }
+    }
+}
+
 /// Gives up the current copy for the standby copy. Only its node knows whether it has later writes.
 pub(super) fn leave_current(activity: &mut VolumeActivity, volume: &Volume) {
     let snapshot = activity.standby.take().map(|it| it.snapshot).filter(|it| !it.is_empty());

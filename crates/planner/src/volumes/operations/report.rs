@@ -1,5 +1,7 @@
 //! Handles the report of a node on its job.
 
+use std::time::Duration;
+
 use swarm_state::Snapshot;
 use swarm_types::fault::{OperationFault, OperationWarning};
 use swarm_types::object::volume::CurrentCopy;
@@ -16,7 +18,7 @@ use super::failover::with_advice;
 use super::running::{Running, VolumeDecision, ended};
 use super::{obsolete, point};
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::standby::is_reported;
+use crate::volumes::standby::{is_reported, record_round_time};
 use crate::volumes::target::check_target;
 
 /// What a node says about its job.
@@ -194,6 +196,13 @@ fn record(
                 activity.last_backup.take_if(|it| result.snapshots.contains(&it.snapshot));
             }
             OperationKind::Standby => {
+                // A node's first copy says nothing about the later rounds.
+                if activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
+                    let time = if is_idle { Duration::ZERO } else { now.since(started_at) };
+                    record_round_time(&mut activity, time);
+                } else {
+                    activity.round_times.clear();
+                }
                 if !is_idle {
                     obsolete::leave_standby(&mut activity);
                 }

@@ -17,7 +17,7 @@ use crate::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::period;
 use crate::volumes::locate::is_readable;
-use crate::volumes::pool::is_pooled;
+use crate::volumes::pool::{Storage, is_pooled, storage};
 use crate::volumes::target::check_host;
 
 /// What the volumes of a restore have in common.
@@ -117,7 +117,8 @@ pub(super) fn part_in(
 }
 
 fn needs_pool(view: &Snapshot, volume: &Volume) -> bool {
-    is_pooled(view, volume) || VolumeGroup::of(view, volume).needs_pool()
+    let wanted = VolumeGroup::of(view, volume).wanted_storage(view);
+    wanted.or_else(|| storage(view, volume)) == Some(Storage::Pool)
 }
 
 fn check_source(volume: &Volume, source: &RestoreSource, id: OperationId) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! When a failed round or conversion is tried again, and which nodes a round then avoids.
+//! When an unfinished round or conversion is tried again, and which nodes a round then avoids.
 //!
 //! The delay grows with each failure, and faster the more the attempt has cost.
 
@@ -43,6 +43,19 @@ pub(super) fn record_failure(
         targets.push(round.node);
         targets.drain(..targets.len().saturating_sub(MAX_FAILED_TARGETS));
     }
+}
+
+/// Records in `activity` that a conversion has given up its copy for other work. The next one copies everything
+/// again, so it waits at least as long as this one has run.
+pub(super) fn record_giving_way(
+    conversion: &Operation,
+    now: ClusterTime,
+    activity: &mut VolumeActivity,
+) {
+    let last = activity.retry_delay;
+    let doubled = last.saturating_mul(2).clamp(SHORT_LIMIT, HOUR).max(last);
+    activity.retry_delay = doubled.max(now.since(conversion.started_at).min(HOUR));
+    activity.gave_way_at = Some(now);
 }
 
 fn conversion_delay(
@@ -92,9 +105,10 @@ fn is_fault_of_target(volume: &Volume, round: &Operation, fault: &OperationFault
     is_of_peer && !(renews_standby(volume, round) && volume.activity.retry_delay.is_zero())
 }
 
-/// When the volume's conversion may start again; `None` unless the last one has failed.
+/// When the volume's conversion may start again; `None` unless the last one has failed or given way.
 pub(super) fn conversion_at(volume: &Volume) -> Option<ClusterTime> {
-    Some(failed_at(volume, OperationKind::Convert)?.after(volume.activity.retry_delay))
+    let ended_at = failed_at(volume, OperationKind::Convert).max(volume.activity.gave_way_at)?;
+    Some(ended_at.after(volume.activity.retry_delay))
 }
 
 /// When the next round is due; `None` unless the last one has failed.

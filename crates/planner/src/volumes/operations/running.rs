@@ -15,7 +15,9 @@ use swarm_types::{Change, ClusterTime, Expect, Expected, NodeId, ObjectId, Opera
 
 use super::{auto_failover, failover, obsolete, restore, retry};
 use crate::node_names::node_name;
+use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::stack_revision;
+use crate::volumes::pool::is_pooled;
 use crate::volumes::repository::record_damage;
 
 /// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
@@ -199,9 +201,14 @@ fn continued(
     now: ClusterTime,
 ) -> Option<VolumeActivity> {
     let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { return None };
+    // A label may have returned after the tasks were told to stop.
+    let leaves_pool = operation.kind == OperationKind::Convert
+        && !VolumeGroup::of(view, volume).needs_pool()
+        && is_pooled(view, volume);
+    activity.leaves_pool |= leaves_pool;
     if operation.kind.has_last_pass() {
-        // A standby copy on a third node stays valid.
-        if activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
+        // A standby copy on a third node stays valid, but would keep that node's pool after the last label.
+        if leaves_pool || activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
             obsolete::leave_standby(&mut activity);
         }
         activity.moved_from.push(MovedCopy { node: volume.node?, copy, moved_at: now });
@@ -220,7 +227,10 @@ fn continued(
     } else {
         return None;
     }
-    activity.superseded.iter_mut().for_each(|it| it.awaits_round = true);
+    activity.superseded.iter_mut().for_each(|it| it.awaits_round = !leaves_pool);
+    if operation.kind == OperationKind::Move {
+        obsolete::leave_earlier_sources(view, operation.node, &mut activity);
+    }
     activity.forget_failures();
     Some(activity)
 }

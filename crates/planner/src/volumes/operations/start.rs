@@ -20,7 +20,7 @@ use super::advance::needs_force;
 use super::budget;
 use super::failover::{as_move, standby_node};
 use super::running::{Running, VolumeDecision, ended};
-use super::{obsolete, restore, whole_stack};
+use super::{obsolete, restore, retry, whole_stack};
 use crate::fit::services::best_node_for;
 use crate::mounts::{Mounter, options, users_of};
 use crate::node_names::{hostname, node_name};
@@ -30,7 +30,6 @@ use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, ta
 use crate::volumes::history::stack_revision;
 use crate::volumes::locate::locate;
 use crate::volumes::orphan::{orphan_needs_force, orphaned_writer};
-use crate::volumes::pool::is_plain;
 use crate::volumes::repository_refusal;
 use crate::volumes::target::{Rank, check_target, not_ready, ready};
 
@@ -211,6 +210,9 @@ pub(super) fn end_other_operations(
                     // Without an outcome, the replaced operation is due again afterwards.
                     *other.activity.running_mut(kind) = None;
                     obsolete::leave_unfinished(&mut other.activity, operation);
+                    if kind == OperationKind::Convert {
+                        retry::record_giving_way(operation, now, &mut other.activity);
+                    }
                 } else {
                     other.activity = ended(other, &outcome);
                 }
@@ -332,7 +334,7 @@ pub(super) fn check<'v>(
     }
     let takes_part = |it: &&Volume| match kind {
         Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
-        Convert => is_plain(view, it),
+        Convert => group.to_convert(view).iter().any(|other| other.id == it.id),
         // A backup of one folder cannot replace its volume.
         Restore if request.with_group && (!reads_backup || it.policy().path.is_none()) => true,
         _ => it.id == volume.id,

@@ -23,6 +23,7 @@ use crate::plan_builder::PlanBuilder;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
+use crate::volumes::pool::chooses_storage;
 use crate::volumes::repository_refusal;
 use crate::volumes::standby::{first_round_delayed_until, last_migration, needs_early_round};
 use crate::volumes::status::VolumeStatus;
@@ -51,13 +52,13 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     start_due(builder, volume).or_else(|| follow_label(builder, volume))
 }
 
-/// Converts the group of a volume that needs the pool. Without a standby label, no round will release the copies
+/// Converts a group that is not where its labels want it. Without a standby label, no round will release the copies
 /// that wait for one, so they become stale copies.
 fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let awaits_round = volume.activity.superseded.iter().any(|it| it.awaits_round);
-    let needs_pool = volume.needs_pool() && volume.copy.has_data();
-    if !needs_pool && !awaits_round {
+    let may_convert = chooses_storage(volume) && volume.copy.has_data();
+    if !may_convert && !awaits_round {
         return Step::Wait(None);
     }
     let group = VolumeGroup::of(view, volume);
@@ -69,14 +70,16 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         decision.set(volume, activity);
         return Step::Decide(decision);
     }
+    if let Some(decision) = conversion::stay_in_pool(&group) {
+        return Step::Decide(decision);
+    }
     let kind = OperationKind::Convert;
-    let is_possible =
-        |it: &&Volume| !group.services.is_empty() && may_start(view, kind) && is_readable(view, it);
-    let Some(plain) = group.unconverted(view).first().copied().filter(is_possible) else {
+    let is_possible = |it: &&Volume| may_start(view, kind) && is_readable(view, it);
+    let Some(first) = group.to_convert(view).first().copied().filter(is_possible) else {
         return Step::Wait(None);
     };
     match conversion::delayed_until(view, &group, builder.now) {
-        None => start(builder, plain, &group, kind),
+        None => start(builder, first, &group, kind),
         until => Step::Wait(until),
     }
 }
@@ -378,7 +381,12 @@ impl VolumeStatus {
     }
 }
 
-fn last_failure(volume: &Volume, kind: OperationKind, now: ClusterTime) -> Option<ProtectionFault> {
+/// The failure of the volume's last operation of that kind; `None` after a success.
+pub(crate) fn last_failure(
+    volume: &Volume,
+    kind: OperationKind,
+    now: ClusterTime,
+) -> Option<ProtectionFault> {
     let outcome = volume.activity.outcome(kind)?;
     Some(ProtectionFault::Failed {
         cause: Box::new(outcome.fault.clone()?),

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use swarm_types::object::deployment::DataEffectKind::Unprotected;
+use swarm_planner::as_proposed;
+use swarm_types::object::deployment::DataEffectKind::{Interrupted, Unprotected};
 use swarm_types::object::volume_operation::BackupRecord;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::{Timestamp, Volume};
@@ -130,4 +131,40 @@ fn automatic_rollback_undoes_the_labels_of_its_release_but_expires_no_history() 
     assert_eq!(state, DeploymentState::RolledBack);
     assert_labels(&rig, "backup.schedule=@daily");
     assert_eq!(pg(&rig).history(), Some(3600 * SECOND));
+}
+
+#[test]
+fn plan_of_an_admin_announces_the_way_out_of_the_pool_which_no_rollback_takes() {
+    for label in ["volume.history=1h", "volume.standby=1h"] {
+        let files = |text: &str, web: &str| stack([labeled_db("db:1", text), service("web", web)]);
+        let mut rig = Rig::with_disk();
+        rig.deploy(&files(label, "web:1"));
+
+        let plan = rig.plan(&files("", "web:1"), DeployOptions::default()).unwrap();
+
+        let kinds = Vec::from_iter(plan.data_effects.iter().map(|it| it.kind));
+        assert_eq!(kinds, [Interrupted, Unprotected], "{label}");
+        assert!(plan.warnings.iter().any(|it| it.starts_with("volume pg leaves its node's pool")));
+
+        let mut rig = Rig::with_disk();
+        rig.deploy(&stack([service("web", "web:1"), labeled_db("db:1", "")]));
+        assert_eq!(rig.deploy(&files(label, "web:crash")), DeploymentState::RolledBack);
+        assert!(!pg(&rig).activity.leaves_pool, "{label}");
+    }
+}
+
+#[test]
+fn service_update_drops_the_label_but_leaves_the_volume_in_the_pool() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&stack([labeled_db("db:1", "volume.standby=1h")]));
+    let db = rig.service("db");
+    let mut spec = db.spec.clone();
+    container(&mut spec).mounts = container(&mut labeled_db("db:1", "").spec).mounts.clone();
+
+    let plan = rig.admit(Submission::UpdateService(db.id, db.meta.spec_version, spec));
+    let changes = as_proposed(&Caller::local_admin(), &plan.expect("it is valid").changes);
+    rig.world.change_all(changes);
+
+    assert_labels(&rig, "");
+    assert!(!pg(&rig).activity.leaves_pool);
 }

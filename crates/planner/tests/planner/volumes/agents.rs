@@ -1,5 +1,5 @@
 //! The part of the nodes: tasks that write to their copies, and jobs that copy these writes.
-//! Each marked copy is in a pool, unless a test changes that.
+//! Each marked copy is in a pool, unless a test or a conversion changes that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -176,6 +176,12 @@ impl Rig {
         let generation = required.generation;
         let id = self.ids.draw();
         let disk = self.disks.entry(node).or_default();
+        let is_pooled = match &required.copy {
+            CurrentCopy::Adopted(source) => {
+                disk.get(source).is_none_or(|it| it.is_pooled || it.mark.is_none())
+            }
+            _ => true,
+        };
         let source = match &required.copy {
             CurrentCopy::Recorded { .. } => return false,
             CurrentCopy::Adopted(source) if !disk.contains_key(source) => return false,
@@ -184,7 +190,7 @@ impl Rig {
         };
         let mark = Some(CopyMark { volume, generation, id, revision: 1 });
         let former =
-            disk.insert(name.to_owned(), ReportedVolume { mark, is_pooled: true, ..plain(name) });
+            disk.insert(name.to_owned(), ReportedVolume { mark, is_pooled, ..plain(name) });
         if let Some(former) = former.filter(|_| source.is_some()) {
             let name = format!("{name}.stale-{generation}");
             disk.insert(name.clone(), ReportedVolume { name, ..former });
@@ -260,6 +266,11 @@ impl Rig {
                 Move | Convert | Standby => {
                     let id = self.publish(target, copy, volume.id, writes);
                     self.files.moved.extend(kind.has_last_pass().then_some(id));
+                    let was_pooled = self.disks[&node].get(name).is_none_or(|it| it.is_pooled);
+                    let is_pooled = if kind == Convert { !was_pooled } else { was_pooled };
+                    self.edit_disk(self.number(target), |disk| {
+                        disk.get_mut(copy).expect("it is published").is_pooled = is_pooled;
+                    });
                 }
                 Backup => _ = self.files.backups.insert(name.to_owned(), writes),
                 Restore | RestoreAs => match self.files.backups.get(name).cloned() {

@@ -136,6 +136,39 @@ fn conversion_gives_way_to_a_rollout_and_ends_with_the_label() {
 }
 
 #[test]
+fn conversion_that_keeps_giving_way_waits_ever_longer_and_at_least_as_long_as_it_has_copied() {
+    let (mut rig, db) = converting();
+    for (copied, seconds) in [(1, 30), (1, 60), (500, 500), (1, 1000)] {
+        rig.wait(copied * SECOND);
+        rig.world.update(db, |spec| spec.task.force_update += 1);
+        rig.world.settle();
+        rig.work();
+        rig.world.settle();
+        assert_eq!(rig.kind("pg"), None);
+        assert_eq!(rig.faults("pg"), "");
+        rig.run();
+
+        for (time, expected) in [(seconds - 10, None), (9, None), (1, Some(Convert))] {
+            rig.wait(time * SECOND);
+            assert_eq!(rig.kind("pg"), expected, "{seconds} s");
+        }
+    }
+}
+
+#[test]
+fn conversion_that_a_backup_has_replaced_backs_off_too() {
+    let (mut rig, _) = converting();
+
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+
+    for (seconds, expected) in [(29, None), (1, Some(Convert))] {
+        rig.wait(seconds * SECOND);
+        assert_eq!(rig.kind("pg"), expected);
+    }
+}
+
+#[test]
 fn backup_does_not_replace_a_conversion_that_has_stopped_the_service() {
     let (mut rig, _) = converting();
     reach_last_pass(&mut rig);

@@ -376,6 +376,7 @@ fn cleanup_forgets_only_the_source_that_is_gone() {
 #[test]
 fn frequent_moves_leave_the_three_newest_sources() {
     let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.unpool(&["pg"]);
 
     for target in [1, 2, 0].repeat(7) {
         rig.begin(Move, "pg", Some(target));

@@ -158,7 +158,8 @@ fields! {
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
         orphaned_writer, lineage, min_retention, damaged_snapshot, quorum_returned_at, is_retired,
-        retry_delay, failed_targets, superseded, min_history, snapshot, release_point, backup_group
+        retry_delay, failed_targets, superseded, min_history, snapshot, release_point, backup_group,
+        leaves_pool, gave_way_at, round_times
     }
     ReleasePoint { first, last, warning }
     OrphanedWriter { service, lease_ends_at }

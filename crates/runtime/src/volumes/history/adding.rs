@@ -174,13 +174,15 @@ impl Runtime {
 }
 
 /// Inactive settings count too: a deployer can make the managers forget a volume before removing its copy.
+/// They don't count for a volume that has left the pool, which only an admin can cause.
 pub(super) fn settings_of_copy(dir: &Path, name: &str) -> Result<Option<HistorySettings>, Error> {
     let Some(mark) = read_mark(dir, name).map_err(Error::io(READ))? else { return Ok(None) };
     let folder = Folder::of(dir, mark.volume);
     let Some(settings) = folder.settings()? else { return Ok(None) };
+    let is_pooled = store::read(dir, name)?.is_some_and(|it| it.is_pooled);
     let applies = settings.name == name
         && settings.generation <= mark.generation
-        && (settings.is_active || !folder.list()?.is_empty());
+        && (settings.is_active || is_pooled && !folder.list()?.is_empty());
     Ok(applies.then_some(HistorySettings { generation: mark.generation, ..settings }))
 }
 

@@ -91,13 +91,16 @@ pub(crate) async fn run(
     look_up(&mut spec, client).await?;
     resolve.login(&mut spec).await?;
     let warnings = resolve.pin(&mut spec, client).await?;
+    let mounts = spec.task.container().map_or(&[][..], |it| &it.mounts);
+    let volumes = wait::volumes_before(mounts, client).await?;
     let created = client.create_service(&spec).await.context("create service")?;
 
     for warning in warnings.iter().chain(&created.warnings) {
         out.warn(warning);
     }
     out.line(created.service.id)?;
-    wait::converged(wait, &created, client, out).await
+    wait::converged(wait, &created, client, out).await?;
+    wait::converted(wait, &created, volumes.as_deref(), client, out).await
 }
 
 /// Builds the service's spec from the flags.

@@ -86,6 +86,7 @@ pub(crate) async fn run(
     let client = &client.allowing_older_image(is_new_image);
     look_up_networks("--network-add", &mut args.edits.network_add, client).await?;
     look_up_networks("--network-rm", &mut args.edits.network_rm, client).await?;
+    let volumes = wait::volumes_before(&args.edits.mount_add, client).await?;
     let mut warnings = Vec::new();
     let mut is_repeated = false;
     let edit = async |service: &Service| {
@@ -117,10 +118,11 @@ pub(crate) async fn run(
     }
     out.line(&name)?;
     if is_forced {
-        wait::until_done(wait, &changed, client, out).await
+        wait::until_done(wait, &changed, client, out).await?;
     } else {
-        wait::converged(wait, &changed, client, out).await
+        wait::converged(wait, &changed, client, out).await?;
     }
+    wait::converted(wait, &changed, volumes.as_deref(), client, out).await
 }
 
 /// Whether the flags repeat part of a paused update, so that they would replace the tasks it has not reached.

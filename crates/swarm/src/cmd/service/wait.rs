@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use swarm_client::{Changed, Client};
+use swarm_client::{Changed, Client, ClusterVolume, Consistency};
 use swarm_types::TaskState;
 use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress};
+use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::text::short_id;
 
 use crate::cmd::route;
+use crate::cmd::volume::conversion::{self, Cause, Subject};
 use crate::cmd::waiting::{self, Timeout};
 use crate::output::{self, Printer};
 use crate::view::schedule;
@@ -124,6 +126,36 @@ pub(crate) async fn until_done(
         }
     }
     Ok(())
+}
+
+/// Waits for the conversions that a change of the service's mounts has caused, unless `--detach` is given.
+/// `before` has all volumes from before that change, or is `None` if it adds no mount.
+pub(super) async fn converted(
+    wait: Wait,
+    changed: &Changed,
+    before: Option<&[ClusterVolume]>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    match before {
+        Some(before) if !wait.detach => {
+            let name = std::slice::from_ref(&changed.service.spec.annotations.name);
+            let cause = Cause { subject: Subject::Services(name), before };
+            conversion::follow(&cause, wait.timeout, client, out).await
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The volumes for [`converted`], before a change that adds these mounts.
+pub(super) async fn volumes_before(
+    added: &[Mount],
+    client: &Client,
+) -> anyhow::Result<Option<Vec<ClusterVolume>>> {
+    if added.iter().all(|it| it.kind != MountKind::Volume) {
+        return Ok(None);
+    }
+    Ok(Some(client.cluster_volumes(Consistency::Linearizable).await?.value))
 }
 
 /// Formats the progress. `width` is that of the terminal, if there is one; bars need enough of it.

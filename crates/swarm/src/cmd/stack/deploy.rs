@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use swarm_client::{Client, DeployOutcome, RefusalCode, WriteMode};
+use swarm_client::{Client, ClusterVolume, Consistency, DeployOutcome, RefusalCode, WriteMode};
 use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::problem::{Incident, Problem, Severity, Subject};
@@ -20,6 +20,7 @@ use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
 use super::{files, start};
 use crate::cmd::service::wait::Wait;
+use crate::cmd::volume::conversion::{self, Cause};
 use crate::cmd::waiting::Timeout;
 use crate::flags::choices::one_of;
 use crate::flags::grammar;
@@ -111,6 +112,13 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     conclude(&stack, &outcome, args.wait, client, out).await
 }
 
+/// A deploy that the managers have accepted.
+pub(crate) struct Submitted {
+    outcome: DeployOutcome,
+    /// All volumes from before it.
+    volumes: Vec<ClusterVolume>,
+}
+
 /// Prints the plan, submits the stack, and prints the changes. If the stack changes between a confirmed
 /// plan and the write, the user gets a new plan.
 pub(crate) async fn submit(
@@ -120,14 +128,15 @@ pub(crate) async fn submit(
     timeout: Timeout,
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<DeployOutcome> {
+) -> anyhow::Result<Submitted> {
     for _ in 0..MAX_PLANS {
         let plan = Plan::of(stack, options, client).await?;
         let mode = plan.confirm(&stack.name, args, client, out).await?;
+        let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
         if let Some(mut outcome) = write(stack, options, &plan, mode, timeout, client, out).await? {
             outcome.warnings.retain(|it| !plan.outcome.warnings.contains(it));
             print_changes(&outcome, out);
-            return Ok(outcome);
+            return Ok(Submitted { outcome, volumes });
         }
         out.warn(format_args!("This plan for stack {} is out of date.", stack.name));
     }
@@ -186,8 +195,25 @@ async fn write(
     }
 }
 
-/// Follows the deployment unless `--detach` is given.
+/// Follows the deployment, and then the conversions that it causes, unless `--detach` is given.
 pub(crate) async fn conclude(
+    stack: &StackSpec,
+    submitted: &Submitted,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    conclude_release(stack, &submitted.outcome, wait, client, out).await?;
+    if wait.detach {
+        return Ok(());
+    }
+    let names = Vec::from_iter(stack.services.iter().map(|it| it.spec.annotations.name.clone()));
+    let subject = conversion::Subject::Services(&names);
+    conversion::follow(&Cause { subject, before: &submitted.volumes }, wait.timeout, client, out)
+        .await
+}
+
+async fn conclude_release(
     stack: &StackSpec,
     outcome: &DeployOutcome,
     wait: Wait,

@@ -1,18 +1,21 @@
 //! `swarm volume adopt | reset | update`: change which copy of a volume its tasks use, or its labels.
 //!
 //! No command deletes data. Each prints the managers' warnings and the name of the volume. `adopt` and
-//! `reset` then wait until the services use the new copy.
+//! `reset` then wait until the services use the new copy, and `update` waits for a conversion that it causes.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::builder::TypedValueParser;
-use swarm_client::{Client, ClientError, Consistency, Writers};
+use swarm_client::{Client, ClientError, Consistency, LeavingPool, RefusalCode, Writers};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId, VolumeId};
 
+use super::conversion::{self, Cause, Subject};
 use super::switch::Wait;
+use crate::cmd::waiting::Timeout;
 use crate::flags::{choices, grammar};
 use crate::output::Printer;
+use crate::prompt;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "The old copy stays on its node.
@@ -60,6 +63,7 @@ pub(crate) struct Reset {
 #[command(
     after_help = "No task restarts, except that history or a standby copy stops them once to move the volume into the
 node's pool. Commits are slower there, but backups and standby copies read from snapshots.
+Removing the last of these labels moves the volume out again, with another stop.
 Outside the pool, a backup freezes a busy database for about 1.2 s per GB, and fails from about 2 GB.
 
 Labels:
@@ -77,7 +81,7 @@ Labels:
 
 Examples:
   swarm volume update --label-add swarm.backup.schedule='0 3 * * *' pg
-  swarm volume update --label-rm swarm.volume.standby pg
+  swarm volume update --yes --label-rm swarm.volume.standby pg
   swarm volume update --scope per-node cache"
 )]
 pub(crate) struct Update {
@@ -96,6 +100,12 @@ pub(crate) struct Update {
     /// Remove a label
     #[arg(long, value_name = "KEY", group = "change")]
     label_rm: Vec<String>,
+    /// Do not ask. Without a terminal, taking the volume out of the pool needs this
+    #[arg(long, short)]
+    yes: bool,
+    /// Return before the volume has moved into the pool or out of it
+    #[arg(long, short)]
+    detach: bool,
     #[arg(value_name = "VOLUME")]
     pub(super) volume: String,
 }
@@ -122,19 +132,52 @@ pub(super) async fn update(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let id = find(&args.volume, client).await?;
-    let mut warnings = Vec::new();
     // Labels for backups need the scope `single`, so the order depends on the new scope.
     if args.scope == Some(VolumeScope::Single) {
-        warnings.extend(client.set_volume_scope(id, VolumeScope::Single).await?);
+        out.warn_once(&client.set_volume_scope(id, VolumeScope::Single).await?);
     }
     if !args.label_add.is_empty() || !args.label_rm.is_empty() {
-        let set = args.label_add.iter().cloned().collect();
-        warnings.extend(client.update_volume_labels(id, set, args.label_rm.clone()).await?);
+        let before = client.cluster_volumes(Consistency::Linearizable).await?.value;
+        change_labels(args, id, client, out).await?;
+        if !args.detach {
+            let cause = Cause { subject: Subject::Labels(&args.volume), before: &before };
+            conversion::follow(&cause, Timeout::default(), client, out).await?;
+        }
     }
     if args.scope == Some(VolumeScope::PerNode) {
-        warnings.extend(client.set_volume_scope(id, VolumeScope::PerNode).await?);
+        out.warn_once(&client.set_volume_scope(id, VolumeScope::PerNode).await?);
     }
-    print(&args.volume, &warnings, out)
+    Ok(out.line(&args.volume)?)
+}
+
+/// Asks first if the change takes volumes out of their pool.
+async fn change_labels(
+    args: &Update,
+    id: VolumeId,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let send = |leaving| {
+        let set = args.label_add.iter().cloned().collect();
+        client.update_volume_labels(id, set, args.label_rm.clone(), leaving)
+    };
+    let leaving = if args.yes { LeavingPool::Allow } else { LeavingPool::Refuse };
+    let warnings = match send(leaving).await {
+        Err(effect) if effect.refusal_code() == Some(RefusalCode::Unconfirmed) => {
+            ensure!(
+                prompt::can_confirm(args.yes),
+                "no label was changed: with this change, {effect}; add --yes if you want that"
+            );
+            let question = format!("With this change, {effect}. Continue? [y/N] ");
+            ensure!(prompt::agreed(question, out)?, "no label was changed: that was not confirmed");
+            let mut warnings = send(LeavingPool::Allow).await?;
+            warnings.retain(|it| !effect.to_string().contains(it));
+            warnings
+        }
+        answer => answer?,
+    };
+    out.warn_once(&warnings);
+    Ok(())
 }
 
 /// A host that has joined again is listed twice. Its present node has the copy.

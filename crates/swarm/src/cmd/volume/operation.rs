@@ -11,7 +11,7 @@ use swarm_types::object::volume_operation::{Operation, OperationKind};
 
 use super::change::{find, holder, print};
 use super::report::{self, Meter};
-use super::switch;
+use super::switch::{self, Until};
 use crate::output::{Exit, Printer};
 
 /// Exit code after Ctrl-C, the same as for a program killed by SIGINT.
@@ -180,7 +180,8 @@ impl Wait {
                 switch::wait_for_adoption(client, &wanted.new_volume, out).await?;
             } else if wanted.kind.switches_copy() {
                 let names = ended.group().flat_map(|it| &it.services).collect();
-                switch::wait_for_services(client, names, &ended.volumes, out).await?;
+                switch::wait_for_services(client, names, &ended.volumes, Until::Running, out)
+                    .await?;
                 switch::wait_for_adoption(client, &wanted.volume, out).await?;
             }
             Ok(())

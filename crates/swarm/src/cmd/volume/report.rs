@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_client::{ClusterVolume, EndedOperation, VolumeOperation};
+use swarm_types::Node;
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, OperationProgress,
 };
@@ -24,10 +25,14 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn show(&mut self, line: String, out: &mut Printer) {
+        self.show_all(vec![line], out);
+    }
+
+    pub(super) fn show_all(&mut self, lines: Vec<String>, out: &mut Printer) {
         let interval = out.terminal().map_or(PLAIN_INTERVAL, |_| TERMINAL_INTERVAL);
         if self.last_printed.is_none_or(|at| at.elapsed() >= interval) {
             self.last_printed = Some(Instant::now());
-            out.progress(vec![line]);
+            out.progress(lines);
         }
     }
 }
@@ -145,6 +150,27 @@ pub(super) fn success(
         ));
     }
     lines
+}
+
+/// Where a conversion has put a volume, and how to free the space of its source.
+pub(super) fn conversion(volume: &ClusterVolume, pause: Duration, nodes: &[Node]) -> Vec<String> {
+    let name = volume.volume.name();
+    let host = &volume.hostname;
+    let place = if volume.pool(nodes).is_some() { "in the pool" } else { "a plain directory" };
+    let mut line = format!("volume {name} is now {place} on {host}");
+    if !volume.services.is_empty() {
+        line += &format!("; pause: {}", rounded(pause));
+    }
+    let source = volume.volume.activity.moved_from.last().map(|it| it.copy);
+    let mut copies = volume.old_copies(nodes).into_iter();
+    let old = copies.find(|(_, it)| it.mark.is_some_and(|mark| Some(mark.id) == source));
+    let old = old.filter(|(_, it)| it.name != name).map(|(_, it)| {
+        format!(
+            "its old copy stays for 7 days: `swarm volume rm --node {host} {}` frees that space now",
+            it.name
+        )
+    });
+    [line].into_iter().chain(old).collect()
 }
 
 /// The command that returns to the state that the restore with this id replaces.

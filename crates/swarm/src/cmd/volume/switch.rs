@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use swarm_client::{Client, ClusterVolume, Consistency, TaskFilter};
 use swarm_types::convergence::{ConvergenceState, ServiceProgress};
+use swarm_types::defaults::UPDATE_MONITOR;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::text::format_duration;
-use swarm_types::{Service, Task};
+use swarm_types::{ClusterTime, Service, Task};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -69,7 +70,7 @@ async fn wait_for_replacement(
     }
     let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
     let services = volumes.iter().filter(|it| it.volume.name() == name).flat_map(|it| &it.services);
-    wait_for_services(client, services.collect(), &volumes, out).await?;
+    wait_for_services(client, services.collect(), &volumes, Until::Running, out).await?;
     wait_for_adoption(client, name, out).await
 }
 
@@ -84,11 +85,22 @@ async fn stopping_task(client: &Client, volume: &str) -> anyhow::Result<Option<T
     Ok(tasks.into_iter().find(|it| it.mounts_volume(volume) && stops(it) && answers(it)))
 }
 
+/// When a service counts as being back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Until {
+    /// All its tasks run.
+    Running,
+    /// They have also run for the monitor period, because their storage behaves differently than before.
+    /// Only failures after the switch count: it may be what ends a crash loop.
+    Stable { switched_at: ClusterTime },
+}
+
 /// Waits until the services run. Skips a service that lacks one of the `volumes`.
 pub(super) async fn wait_for_services(
     client: &Client,
     names: BTreeSet<&String>,
     volumes: &[ClusterVolume],
+    until: Until,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     for name in names {
@@ -99,7 +111,7 @@ pub(super) async fn wait_for_services(
         }
         let service = client.service(name, Consistency::Linearizable).await?.value;
         if !service.spec.mode.is_job()
-            && let Err(error) = wait_until_running(client, &service, out).await
+            && let Err(error) = wait_until_running(client, &service, until, out).await
         {
             // The leader pauses the update when it gives the service the newer image of the copy.
             let present = client.service(name, Consistency::Linearizable).await?.value;
@@ -107,7 +119,7 @@ pub(super) async fn wait_for_services(
                 return Err(error);
             }
             out.warn(format_args!("service {name} now has the image {}", present.spec.image()));
-            wait_until_running(client, &present, out).await?;
+            wait_until_running(client, &present, until, out).await?;
         }
     }
     Ok(())
@@ -137,10 +149,11 @@ pub(crate) async fn wait_for_adoption(
     Ok(())
 }
 
-/// Does not wait for the monitor period, because the spec has not changed.
+/// The managers' own wait counts all crashes since the last change of the spec, so it can be far too long.
 async fn wait_until_running(
     client: &Client,
     service: &Service,
+    until: Until,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     if service.is_stopped() {
@@ -148,19 +161,40 @@ async fn wait_until_running(
     }
     let name = &service.spec.annotations.name;
     let all_run = Notify::new();
-    let mut last = None;
-    let show = |progress: &ServiceProgress| {
+    let monitor = match until {
+        Until::Running => Duration::ZERO,
+        Until::Stable { .. } => {
+            service.spec.update.as_ref().map_or(UPDATE_MONITOR, |it| it.monitor)
+        }
+    };
+    let mut last: Option<ServiceProgress> = None;
+    let mut up_since = None;
+    let mut show = |progress: &ServiceProgress| {
         let ServiceProgress { running, wanted, .. } = progress;
         out.progress(vec![format!("service {name}: {running} out of {wanted} tasks run")]);
-        if running >= wanted {
+        let has_crashed = last.as_ref().is_some_and(|it| it.failed != progress.failed);
+        if running < wanted || has_crashed {
+            up_since = None;
+        }
+        if running >= wanted && up_since.get_or_insert_with(Instant::now).elapsed() >= monitor {
             all_run.notify_one();
         }
         last = Some(progress.clone());
     };
     let unchanged = service.clone().into();
-    let timeout = START_TIMEOUT.saturating_add(service.spec.task.start_period());
+    let timeout =
+        START_TIMEOUT.saturating_add(service.spec.task.start_period()).saturating_add(monitor);
+    let judged = async {
+        loop {
+            let verdict = client.wait_converged(&unchanged, &mut show).await?;
+            if !is_outdated(client, service, &verdict, until).await? {
+                return anyhow::Ok(verdict);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
     let verdict = tokio::select! {
-        verdict = client.wait_converged(&unchanged, show) => verdict?,
+        verdict = judged => verdict?,
         () = all_run.notified() => return Ok(()),
         () = sleep(timeout) => {
             let after = format_duration(timeout);
@@ -171,4 +205,20 @@ async fn wait_until_running(
         ConvergenceState::Failed => Err(waiting::failed(name, &verdict, client).await),
         _ => Ok(()),
     }
+}
+
+/// True if the verdict rests only on failures that `until` doesn't count.
+async fn is_outdated(
+    client: &Client,
+    service: &Service,
+    verdict: &ServiceProgress,
+    until: Until,
+) -> anyhow::Result<bool> {
+    let Until::Stable { switched_at } = until else { return Ok(false) };
+    if verdict.state != ConvergenceState::Failed {
+        return Ok(false);
+    }
+    let filter = TaskFilter { services: vec![service.id], ..TaskFilter::default() };
+    let tasks = client.tasks(&filter, Consistency::Linearizable).await?.value;
+    Ok(!tasks.iter().any(|it| Some(it.id) == verdict.failed && it.status.applied_at > switched_at))
 }
