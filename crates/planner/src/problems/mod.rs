@@ -3,6 +3,7 @@
 //! Each file judges one kind of object. Then [`causes`] links each problem to its root
 //! cause. See `docs/decisions/0041-problems-and-alerts.md`.
 
+mod busy_rounds;
 mod causes;
 mod certificates;
 mod cluster;
@@ -47,6 +48,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(nodes::problems(view, observed, &statuses));
     all.extend(volumes::problems(view, observed, &statuses));
     all.extend(history::problems(view, observed, &statuses));
+    all.extend(busy_rounds::problems(view));
     all.extend(volume_users::second_writers(view, &statuses));
     all.extend(statuses.iter().filter_map(volume_users::unused));
     all.extend(volume_users::unrecorded(view));

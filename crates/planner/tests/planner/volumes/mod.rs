@@ -3,6 +3,7 @@
 mod agents;
 mod auto_failover;
 mod backups;
+mod busy_rounds;
 mod causes;
 mod conversions;
 mod copies;
@@ -12,6 +13,7 @@ mod forecast;
 mod history_problems;
 mod labels;
 mod laws;
+mod leaving_pool;
 mod members;
 mod moves;
 mod obsolete;
