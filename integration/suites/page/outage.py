@@ -71,7 +71,7 @@ class Outage(PageTest):
 
     def test_standby_copy_takes_over(self):
         self.write_on_the_worker("copied")
-        swarm("volume", "update", "--label-add", "swarm.volume.standby=1h", "blog_posts")
+        swarm("volume", "update", "--detach", "--label-add", "swarm.volume.standby=1h", "blog_posts")
         wait_for("the standby copy", lambda: volume("json .Cluster.Standby"), lambda standby: "Problem" in standby)
 
         self.assertEqual(self.cure_outage("Fail over"), "copied")

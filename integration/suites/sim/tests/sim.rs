@@ -216,6 +216,20 @@ mod long {
 
     #[test]
     #[ignore = "slow: scripts/test sim"]
+    fn histories_with_volumes_take_a_volume_out_of_its_pool() {
+        let has_left = (0..100).map(with_volumes).any(|scenario| {
+            let mut fleet = Fleet::new(&scenario);
+            (0..scenario.steps).any(|_| {
+                fleet.step();
+                fleet.has_left_pool()
+            })
+        });
+
+        assert!(has_left);
+    }
+
+    #[test]
+    #[ignore = "slow: scripts/test sim"]
     fn histories_with_a_stack_reach_each_end_of_a_deployment() {
         use DeploymentState::{Completed, Failed, RolledBack};
         let mut missing = vec![Completed, RolledBack, Failed];

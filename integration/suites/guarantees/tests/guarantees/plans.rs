@@ -16,6 +16,7 @@ use crate::{images, names};
 /// Begins the plan of a deploy.
 pub(crate) const HEADING: &str = "Plan for stack ";
 const RESTARTS: &str = "restarts";
+const INTERRUPTS: &str = "interrupts";
 const STARTS_EMPTY: &str = "starts empty";
 const LEAVES_BEHIND: &str = "leaves behind";
 
@@ -127,12 +128,25 @@ fn is_fresh_data_path(declared: Declared) -> bool {
     declared.volume == ImageVolume::Moved && declared.was_empty
 }
 
+/// True if the plan says that the service stops while its volume enters or leaves the pool. The command waits for that.
+fn announces_conversion(scene: &Scene, service: &str) -> bool {
+    let event = scene.event;
+    let store = &event.project.release(service).store;
+    let stop = format!("{} (writes to volume {store})", scene.full_name(service));
+    let is_announcement = |line: &str| line.contains("once for a short time") && names(line, store);
+    event.plan.items(INTERRUPTS).any(|it| it == stop) && event.output.lines().any(is_announcement)
+}
+
 fn check_restarts(scene: &Scene, service: &str) -> Verdict {
     let settled = Vec::from_iter(scene.settled_of(service));
     if settled.is_empty() {
         return Ok(());
     }
-    let claimed = scene.event.plan.restarted_tasks(&scene.full_name(service));
+    let claimed = if announces_conversion(scene, service) {
+        settled.len()
+    } else {
+        scene.event.plan.restarted_tasks(&scene.full_name(service))
+    };
     let stopped = settled.iter().filter(|it| !it.is_serving()).count();
     let may_rebalance = settled.len() > 1 && settled[0].release.store.is_empty();
     let has_moved = |it: &Witness| may_rebalance && scene.returned.contains(&it.host);

@@ -58,7 +58,10 @@ fn incomplete_standby_copy(rig: &Rig) {
     rig.start("half", "w1");
     fs::write(rig.row("w1", "half"), "copied").unwrap();
     let copy = rig.take_standby("half");
-    rig.run("volume update --label-rm swarm.volume.standby half");
+    // The history keeps the volume in the pool, and with that its standby copy.
+    rig.run(
+        "volume update --label-rm swarm.volume.standby --label-add swarm.volume.history=1h half",
+    );
     rig.run("service update --mount-add source=added,target=/added half");
     let _ = rig.0.dev(&["partition", "w1"]).ok();
     rig.until("m1", "volume inspect half", |ran| ran.stdout.contains("which is down"));

@@ -23,7 +23,7 @@ fn advice_for_a_host_that_is_lost_during_a_backup_recovers_recent_writes() {
 
     let hook = ["volume", "update", "--label-add", "swarm.backup.before=sleep 1000", "pg"];
     let _ = rig.0.swarm("m1", &hook).ok();
-    rig.run("volume update --label-add swarm.volume.standby=1s pg");
+    rig.run("volume update --detach --label-add swarm.volume.standby=1s pg");
     rig.run("volume backup --detach pg");
     fs::write(rig.row("w2", "pg"), "during the backup").unwrap();
     until("a standby round ends during the backup", || {

@@ -157,7 +157,7 @@ impl Rig {
     /// Waits for the first standby copy of a volume, and returns the name of that copy.
     #[track_caller]
     fn take_standby(&self, volume: &str) -> String {
-        self.run(&format!("volume update --label-add swarm.volume.standby=1h {volume}"));
+        self.run(&format!("volume update --detach --label-add swarm.volume.standby=1h {volume}"));
         until("the volume has a standby copy", || {
             let status = self.0.volume_status(volume);
             status["Standby"]["Name"].as_str().map(str::to_owned).ok_or_else(|| status.to_string())

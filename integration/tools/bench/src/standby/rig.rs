@@ -104,7 +104,9 @@ impl Rig {
     }
 
     pub(super) fn set_interval(&self, seconds: u32) -> Outcome {
-        self.swarm(&format!("volume update --label-add swarm.volume.standby={seconds}s pg"))
+        self.swarm(&format!(
+            "volume update --detach --label-add swarm.volume.standby={seconds}s pg"
+        ))
     }
 
     pub(super) fn stop_rounds(&self) -> Outcome {

@@ -25,7 +25,7 @@ impl Rig {
 
     #[track_caller]
     pub(super) fn set_label(&self, label: &str) {
-        let _ = self.folder.swarm(&["volume", "update", "--label-add", label, "pg"]).ok();
+        let _ = self.folder.swarm(&["volume", "update", "-d", "--label-add", label, "pg"]).ok();
     }
 }
 
@@ -104,7 +104,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
         rig.write_row(home, row);
         rig.standby_has_row(other, row);
     }
-    rig.run("volume update --label-rm swarm.volume.standby pg");
+    rig.set_label("swarm.volume.standby=24h");
     rig.runs_on(home, 2);
     let _ = rig.cluster.swarm(other, &["volume", "prune", "-af"]).ok();
     let _ = rig.cluster.dev(&["partition", home]).ok();

@@ -9,7 +9,7 @@ use netns_test::{Disk, FileSystem};
 use nix::sys::statvfs::statvfs;
 use node_test::until;
 
-use super::Rig;
+use super::{NODES, Rig};
 
 const MIB: u64 = 1 << 20;
 
@@ -23,7 +23,7 @@ impl Rig {
     }
 
     #[track_caller]
-    fn history_has_row(&self, node: &str, row: &str) -> String {
+    pub(super) fn history_has_row(&self, node: &str, row: &str) -> String {
         until(&format!("the history on {node} has the row {row}"), || {
             self.snapshot_with_row(node, row)
                 .ok_or_else(|| format!("{:?}", self.pool(node).history()))
@@ -31,7 +31,7 @@ impl Rig {
     }
 
     #[track_caller]
-    fn save_row(&self, node: &str, volume: &str, row: &str) {
+    pub(super) fn save_row(&self, node: &str, volume: &str, row: &str) {
         fs::write(self.file(node, volume, "row"), row).unwrap();
         self.history_has_row(node, row);
     }
@@ -136,6 +136,34 @@ fn history_continues_without_managers_and_expires_after_its_volume_is_removed() 
     }
 }
 
+#[test]
+#[ignore = "needs root"]
+fn volume_that_returns_to_a_node_shares_its_blocks_with_the_history_there() {
+    let rig = Rig::new();
+    rig.run(
+        "service create -d --name db --network host --restart-delay 0s --update-monitor 100ms \
+         --mount source=pg,target=/data,volume-label=swarm.volume.history=10m db:1",
+    );
+    let home = rig.started("pg", 1);
+    let others = Vec::from_iter(NODES.into_iter().filter(|it| *it != home));
+    write_random(&rig.file(home, "pg", "table"), 40 * MIB);
+    rig.save_row(home, "pg", "one");
+
+    // The last sender has never exchanged a snapshot with the first node.
+    for node in [others[0], others[1], home] {
+        rig.run(&format!("volume move pg {node}"));
+        rig.save_row(node, "pg", node);
+    }
+
+    rig.stores_at_most(home, 60 * MIB);
+    let sent = rig.pool(others[1]).sent();
+    assert!(sent.iter().all(|it| it.is_incremental), "{sent:?}");
+    assert!(!rig.volume(home, "pg.stale-1").exists());
+    for row in ["one", others[0], others[1]] {
+        assert!(rig.snapshot_with_row(home, row).is_some(), "the moves have left {row} behind");
+    }
+}
+
 /// Deploys a stack with the volume `STACK_data` on w1.
 fn deploy(rig: &Rig, stack: &str, period: &str) {
     let file = format!(
@@ -181,7 +209,7 @@ fn history_gives_way_to_live_data_within_the_stack_that_holds_the_space() {
 }
 
 /// Leaves the disk room for small files, but less than its reserve.
-fn stop_growth(dir: &Path) {
+pub(super) fn stop_growth(dir: &Path) {
     let space = statvfs(dir).unwrap();
     let bytes = space.blocks_available() * space.fragment_size() - 32 * MIB;
     let mut fallocate = Command::new("fallocate");

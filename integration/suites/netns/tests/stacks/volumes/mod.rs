@@ -2,6 +2,7 @@
 
 mod auto_failover;
 mod backups;
+mod conversions;
 mod fork;
 mod history;
 mod host_folder;

@@ -206,9 +206,11 @@ fn pooled_and_mixed_groups_are_saved_exported_restored_and_moved() {
     rig.standby_has_row(other, "pg of 1");
     assert!(rig.pool(home).contains("pg"));
 
-    rig.run("volume update --label-rm swarm.volume.standby pg");
+    // A volume stays in the pool if its group loses the labeled volume, and not the label.
     rig.set_label("swarm.volume.max-pause=60s");
-    rig.run("service update --mount-add source=wal,target=/wal db");
+    rig.run("service update --mount-add source=labeled,target=/labeled,volume-label=swarm.volume.history=1h db");
+    rig.run("volume update --label-rm swarm.volume.standby pg");
+    rig.run("service update --mount-rm /labeled --mount-add source=wal,target=/wal db");
     rig.run("volume update --label-add swarm.volume.max-pause=60s wal");
     fs::write(rig.file(home, "wal", "row"), "moved").unwrap();
     rig.run(&format!("volume move pg {other}"));

@@ -226,7 +226,8 @@ impl Fleet {
             }
         }
         for ((volume, writes), is_pooled) in job.volumes.iter().zip(sources).zip(pooled) {
-            self.publish(receiver, volume, writes, is_pooled || kind == OperationKind::Convert);
+            let is_pooled = if kind == OperationKind::Convert { !is_pooled } else { is_pooled };
+            self.publish(receiver, volume, writes, is_pooled);
         }
         Ok(Stage::Sent(phase, snapshots))
     }

@@ -11,7 +11,10 @@ mod points;
 mod repository;
 mod restores;
 
-use swarm_planner::{OperationRequest, VolumeDecision, cancel_operation, start_operation};
+use swarm_access::Caller;
+use swarm_planner::{
+    OperationRequest, VolumeDecision, as_proposed, cancel_operation, start_operation,
+};
 use swarm_types::history::RestoreSource;
 use swarm_types::labels::Kind;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
@@ -86,6 +89,7 @@ impl Fleet {
                 self.agents[agent].session = None;
                 self.agents[agent].jobs = Jobs::default();
             }
+            21..=22 if volume.needs_pool() && !self.has_operator => self.leave_pool(volume),
             20 if !self.agents[agent].up => self.agents[agent].disk.wipe(),
             _ => {}
         }
@@ -95,6 +99,27 @@ impl Fleet {
         let labels = [(STANDBY_LABEL.to_owned(), "10s".to_owned())].into();
         let labels = Annotations::of(Kind::Volume, String::new(), labels);
         self.ask(Change::SetVolumeLabels(volume.id, labels));
+    }
+
+    /// An admin removes all labels of a volume.
+    fn leave_pool(&mut self, volume: &Volume) {
+        let labels = Change::SetVolumeLabels(volume.id, Annotations::default());
+        let changes = as_proposed(&Caller::local_admin(), &[labels]);
+        self.ask_for(Ok(VolumeDecision { changes, ..VolumeDecision::default() }));
+    }
+
+    /// True if a volume has returned from its node's pool to a plain directory.
+    #[must_use]
+    pub fn has_left_pool(&self) -> bool {
+        self.cluster.view().volumes().any(|volume| {
+            let converted = volume.activity.outcome(OperationKind::Convert);
+            let mut disks = self.agents.iter().filter(|it| Some(it.node) == volume.node);
+            let copy =
+                disks.find_map(|it| it.disk.accepted(volume.name(), &volume.required_copy()?));
+            volume.activity.leaves_pool
+                && converted.is_some_and(|it| it.fault.is_none())
+                && copy.is_some_and(|it| !it.is_pooled)
+        })
     }
 
     pub(super) fn operate(&mut self, kind: OperationKind, volume: &Volume, target: usize) {

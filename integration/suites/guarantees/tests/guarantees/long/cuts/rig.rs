@@ -94,13 +94,17 @@ impl<'a> Rig<'a> {
         Pool::of(self.cluster, WORKERS[worker].0)
     }
 
+    /// The history label keeps the volumes in the pool after [`Self::stop_rounds`].
     pub(crate) fn start_rounds(&self) {
-        self.run("volume update --label-add swarm.volume.standby=10s pg");
+        self.run(
+            "volume update --detach --label-add swarm.volume.standby=10s --label-add \
+             swarm.volume.history=1h pg",
+        );
     }
 
     pub(crate) fn stop_rounds(&self) {
         until("the label is removed", || {
-            let ran = self.swarm("volume update --label-rm swarm.volume.standby pg");
+            let ran = self.swarm("volume update --detach --label-rm swarm.volume.standby pg");
             if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
         });
     }
@@ -205,7 +209,7 @@ impl<'a> Rig<'a> {
                 )
             }
             Operation::Standby => {
-                "volume update --label-add swarm.volume.standby=10s pg".to_owned()
+                "volume update --detach --label-add swarm.volume.standby=10s pg".to_owned()
             }
             Operation::Failover => "volume failover --detach pg".to_owned(),
             Operation::ForcedFailover => "volume failover --detach --force pg".to_owned(),
@@ -336,7 +340,7 @@ impl<'a> Rig<'a> {
     }
 
     /// Frees the disks. The old copy of a failover keeps its name and stays, so that a move meets it.
-    fn remove_old_copies(&self) {
+    pub(crate) fn remove_old_copies(&self) {
         for (node, _) in WORKERS {
             let names = self.swarm(&format!("volume ls --quiet --node {node}"));
             let is_old = |it: &&str| it.contains('.') && !self.is_standby(it);
@@ -368,7 +372,12 @@ impl<'a> Rig<'a> {
     }
 
     #[track_caller]
-    fn await_status(&self, volume: &str, wanted: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) fn await_status(
+        &self,
+        volume: &str,
+        wanted: &str,
+        is_met: impl Fn(&Value) -> bool,
+    ) -> Value {
         until(wanted, || match self.status(volume) {
             status if is_met(&status) => Ok(status),
             status => Err(format!("{status:#}")),
@@ -382,7 +391,7 @@ impl<'a> Rig<'a> {
     }
 
     #[track_caller]
-    fn run(&self, line: &str) {
+    pub(crate) fn run(&self, line: &str) {
         let _ = self.swarm(line).ok();
     }
 }

@@ -1,8 +1,9 @@
-//! Cuts at each step of a conversion, a standby round and a pool's growth, and a pool without space.
+//! Cuts at each step of both conversions, a standby round and a pool's growth, and a pool without space.
 //!
 //! A random time rarely hits a step that takes milliseconds, so these tests watch for each one.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -85,6 +86,57 @@ fn conversion_survives_a_killed_daemon_at_each_step() {
 #[ignore = "needs root"]
 fn conversion_survives_a_power_cut_at_each_step() {
     cut_conversion(Fault::Power);
+}
+
+fn cut_way_out(fault: Fault) {
+    let cluster = Cluster::up(2);
+    let mut rig = Rig::new(&cluster);
+    rig.convert();
+    rig.remove_old_copies();
+    let home = rig.home();
+    let pool = rig.pool(home);
+    let dir = cluster.volume_dir(WORKERS[home].0);
+    let snapshots = until("the history has snapshots", || match pool.history() {
+        all if all.is_empty() => Err(String::new()),
+        all => Ok(all),
+    });
+    let required = rig.required();
+    let names = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+    let has_staged_files = || {
+        let mut copies = names(&dir.join(".work")).flat_map(|it| names(&it.path()));
+        copies.any(|it| names(&it.path().join("_data")).next().is_some())
+    };
+
+    rig.run("volume update --yes --detach --label-rm swarm.volume.history pg");
+    rig.cut_when("files are copied", fault, home, has_staged_files);
+    rig.cut_when("the tasks stop", fault, home, || rig.is_converting("stopping"));
+    rig.cut_when("the last pass runs", fault, home, || rig.is_converting("finishing"));
+    rig.cut_when("one copy is published", fault, home, || {
+        names(&dir).any(|it| it.file_name().to_string_lossy().contains(".incoming-"))
+    });
+    rig.cut_when("one volume is switched", fault, home, || {
+        ENGINES.iter().any(|it| !pool.contains(it.volume))
+    });
+
+    rig.await_status("pg", "the volumes have left the pool", |_| {
+        ENGINES.iter().all(|it| !pool.contains(it.volume))
+    });
+    rig.check(&required);
+    assert!(snapshots.iter().all(|(_, files)| files.is_dir()), "{snapshots:?}");
+    rig.remove_old_copies();
+    rig.round(Operation::Move, None);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn way_out_of_the_pool_survives_a_killed_daemon_at_each_step() {
+    cut_way_out(Fault::Daemon);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn way_out_of_the_pool_survives_a_power_cut_at_each_step() {
+    cut_way_out(Fault::Power);
 }
 
 fn cut_rounds(fault: Fault) {
