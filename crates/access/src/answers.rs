@@ -213,6 +213,7 @@ pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) -> Checked {
     it.volumes.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
     if let Some(pool) = &mut it.pool {
         pool.histories.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
+        pool.holders.retain(|holder| cx.reads(cx.stack_of_volume(&holder.volume)));
     }
     if let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut()) {
         host.crashing_containers.retain(|_| cx.reads(""));

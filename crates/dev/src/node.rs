@@ -111,9 +111,10 @@ fn write_config(paths: &NodePaths, nodes: usize) -> Result<(), DevError> {
     if path.exists() {
         return Ok(());
     }
-    let mut text = String::new();
+    // All nodes share this machine's disk.
+    let mut text = String::from("pool_free_space = \"128m\"\n");
     if nodes > FEW_NODES {
-        text = format!("max_concurrent_starts = {}\n", (CONCURRENT_STARTS / nodes).max(1));
+        text += &format!("max_concurrent_starts = {}\n", (CONCURRENT_STARTS / nodes).max(1));
     }
     fs::write(&path, text).map_err(DevError::io("make", &path))
 }

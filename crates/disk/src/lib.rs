@@ -58,10 +58,16 @@ impl Space {
         }))
     }
 
+    /// Bytes that are in use or free.
+    #[must_use]
+    pub const fn size(&self) -> u64 {
+        self.used.saturating_add(self.free)
+    }
+
     /// How full the file system is, as `df` shows it.
     #[must_use]
     pub const fn percent_used(&self) -> u64 {
-        let all = self.used.saturating_add(self.free);
+        let all = self.size();
         if all == 0 { 100 } else { self.used.saturating_mul(100).div_ceil(all) }
     }
 }

@@ -183,6 +183,7 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         control_sockets: control_sockets(options),
         volume_dir,
         pool_dir: options.pool_dir.clone(),
+        pool_free_space: options.pool_free_space,
         log_writer: log_writer::path()?,
         exec_dir: options.run_dir.join("exec"),
         ..swarm_runtime::Options::default()

@@ -33,6 +33,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// Mount point of a btrfs disk for the pool; with `None`, the pool is in the state directory.
     pub pool_dir: Option<PathBuf>,
+    /// Free bytes that programs in the pool should see; `None` chooses them by the sizes of pool and disk.
+    pub pool_free_space: Option<u64>,
     /// Directory for the node's socket.
     pub run_dir: PathBuf,
     /// containerd's socket.
@@ -84,6 +86,7 @@ impl Default for Options {
             max_concurrent_starts: None,
             log_retention_bytes: swarm_runtime::Options::default().log_retention_bytes,
             pool_dir: None,
+            pool_free_space: None,
             cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             gateway_subnet: default_gateway_subnet(),
             mesh: None,

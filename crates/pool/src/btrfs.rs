@@ -61,6 +61,36 @@ pub(crate) struct SubvolumeInfo {
     rest: [u64; 18],
 }
 
+impl SubvolumeInfo {
+    pub(crate) const fn is_read_only(&self) -> bool {
+        self.flags & 1 != 0
+    }
+}
+
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct BalanceFilter {
+    profiles: u64,
+    usage: u64,
+    device: [u64; 3],
+    addresses: [u64; 2],
+    target: u64,
+    flags: u64,
+    limit: u64,
+    rest: [u64; 7],
+}
+
+#[repr(C)]
+struct Balance {
+    flags: u64,
+    state: u64,
+    /// For data, metadata and system chunks.
+    filters: [BalanceFilter; 3],
+    rest: [u64; 75],
+}
+
+const _: () = assert!(size_of::<Balance>() == 1024);
+
 #[repr(C)]
 struct RootRefs {
     min_id: u64,
@@ -130,6 +160,22 @@ pub(crate) struct Device {
     pub(crate) unallocated: u64,
 }
 
+/// A part of the device that holds either data or metadata.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Chunk {
+    /// Its first byte on the device.
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+    /// Its logical address, which identifies it.
+    pub(crate) address: u64,
+}
+
+impl Chunk {
+    pub(crate) const fn end(&self) -> u64 {
+        self.offset + self.length
+    }
+}
+
 /// A positive code is a success too: Debian's kernels return 1 with a subvolume's information.
 fn call<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<()> {
     code_of(dir, request, argument).map(drop)
@@ -175,11 +221,47 @@ pub(crate) fn destroy(parent: &File, name: &OsStr) -> io::Result<()> {
     call_with_name(parent, 15, name)
 }
 
-pub(crate) fn resize_to_device(root: &File) -> io::Result<()> {
-    let mut args = VolArgs { fd: 0, name: padded(OsStr::new("max"))? };
-    match code_of(root, _IOW::<VolArgs>(MAGIC, 3), &mut args)? {
+pub(crate) fn resize(root: &File, bytes: u64) -> io::Result<()> {
+    let mut args = VolArgs { fd: 0, name: padded(OsStr::new(&bytes.to_string()))? };
+    exclusive(root, _IOW::<VolArgs>(MAGIC, 3), &mut args)
+}
+
+/// Rewrites a chunk's content elsewhere, and frees the chunk.
+pub(crate) fn relocate(root: &File, chunk: Chunk) -> io::Result<()> {
+    const ALL_KINDS: u64 = 0b111;
+    const BY_ADDRESS: u64 = 1 << 4;
+    let addresses = [chunk.address, chunk.address + 1];
+    balance(root, ALL_KINDS, BalanceFilter { addresses, flags: BY_ADDRESS, ..Default::default() })
+}
+
+/// As [`relocate`], for one data chunk that is less than `percent` full. There may be none.
+pub(crate) fn relocate_sparse(root: &File, percent: u64) -> io::Result<()> {
+    const DATA: u64 = 1;
+    const BY_USAGE_AND_LIMIT: u64 = 1 << 1 | 1 << 5;
+    let flags = BY_USAGE_AND_LIMIT;
+    balance(root, DATA, BalanceFilter { usage: percent, limit: 1, flags, ..Default::default() })
+}
+
+fn balance(root: &File, kinds: u64, filter: BalanceFilter) -> io::Result<()> {
+    let mut args = Balance { flags: kinds, state: 0, filters: [filter; 3], rest: [0; 75] };
+    exclusive(root, _IOWR::<Balance>(MAGIC, 32), &mut args)
+}
+
+/// Ends a running or paused balance, if there is one, and waits for that.
+pub(crate) fn cancel_balance(root: &File) -> io::Result<()> {
+    const CANCEL: libc::c_ulong = 2;
+    // SAFETY: the request takes its argument by value.
+    let code = unsafe { libc::ioctl(root.as_raw_fd(), _IOW::<libc::c_int>(MAGIC, 33), CANCEL) };
+    match Errno::result(code) {
+        Ok(_) | Err(Errno::ENOTCONN) => Ok(()),
+        Err(cause) => Err(cause.into()),
+    }
+}
+
+fn exclusive<T>(root: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<()> {
+    match code_of(root, request, argument)? {
         0 => Ok(()),
-        // Another exclusive operation is running, such as a balance.
+        // Another resize or balance is running.
         _ => Err(Errno::EBUSY.into()),
     }
 }
@@ -298,6 +380,26 @@ pub(crate) fn first_device(root: &File) -> io::Result<Device> {
     })
 }
 
+/// The chunks on the first device.
+pub(crate) fn chunks(root: &File) -> io::Result<Vec<Chunk>> {
+    const DEVICE_TREE: u64 = 4;
+    const DEVICE_EXTENT: u8 = 204;
+    let mut all = Vec::new();
+    let mut next = Some(Key { object: 1, kind: DEVICE_EXTENT, offset: 0 });
+    while let Some(from) = next {
+        next = search(root, DEVICE_TREE, from, 0, |key, data| {
+            let number = |start| bytes_at(data, start).map(u64::from_le_bytes);
+            if key.object == 1
+                && key.kind == DEVICE_EXTENT
+                && let Some((address, length)) = number(16).zip(number(24))
+            {
+                all.push(Chunk { offset: key.offset, length, address });
+            }
+        })?;
+    }
+    Ok(all)
+}
+
 /// Bytes of accepted writes that `statfs` still counts as free, for up to 30 s.
 pub(crate) fn pending_bytes(root: &File) -> io::Result<u64> {
     let may_use = data_counter(root, "bytes_may_use")?;
@@ -310,11 +412,21 @@ pub(crate) fn is_removing_chunk(root: &File) -> io::Result<bool> {
     Ok(data_counter(root, "bytes_readonly")? > 1 << 20)
 }
 
+/// True if the metadata chunks are so full that btrfs will soon want another one.
+pub(crate) fn is_metadata_tight(root: &File) -> io::Result<bool> {
+    let taken = counter(root, "metadata/bytes_used")? + counter(root, "global_rsv_size")?;
+    Ok(taken >= counter(root, "metadata/total_bytes")? / 5 * 4)
+}
+
 fn data_counter(root: &File, name: &str) -> io::Result<u64> {
+    counter(root, &format!("data/{name}"))
+}
+
+fn counter(root: &File, name: &str) -> io::Result<u64> {
     let mut info = FsInfo { devices: [0; 2], uuid: [0; 16], rest: [0; 124] };
     call(root, _IOR::<FsInfo>(MAGIC, 31), &mut info)?;
     let hex = format!("{:032x}", u128::from_be_bytes(info.uuid));
     let uuid = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
-    let number = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/data/{name}"))?;
+    let number = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/{name}"))?;
     number.trim().parse().map_err(io::Error::other)
 }

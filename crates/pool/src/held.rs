@@ -1,4 +1,4 @@
-//! Estimates the space that only some snapshots hold.
+//! Estimates the space that only some snapshots hold, and what was written recently.
 //!
 //! Quota groups would know, but they slow down every commit. This reads the subvolumes' trees instead,
 //! and no file.
@@ -23,15 +23,37 @@ const LARGE: u64 = 128 << 10;
 const ITEM_HEADER: u64 = 25;
 const FILE_EXTENT: u8 = 108;
 
-/// Estimates how many bytes the deletion of all `snapshots` would free while the subvolumes `staying`
-/// remain. If their trees are too large to read in time, the answer is all the data that was seen.
+/// An estimate of [`held_bytes`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Held {
+    /// What a deletion would free. If the trees are too large to read in time, this is all the data that was seen.
+    pub bytes: u64,
+    /// The same, but then only the data that is known to be held.
+    pub at_least: u64,
+}
+
+/// Estimates what the deletion of all `going` would free while the subvolumes `staying` remain.
 ///
 /// # Errors
 ///
 /// [`Error::Io`] if one of the subvolumes cannot be read.
-pub fn held_bytes(snapshots: &[PathBuf], staying: &[PathBuf]) -> Result<u64, Error> {
-    let mut tally = Tally { seen: HashSet::new(), bytes: 0, deadline: Instant::now() + TIMEOUT };
-    tally.difference(snapshots, staying).map_err(Error::io("measure snapshots"))
+pub fn held_bytes(going: &[PathBuf], staying: &[PathBuf]) -> Result<Held, Error> {
+    Tally::new(None).difference(going, staying).map_err(Error::io("measure snapshots"))
+}
+
+/// Estimates the bytes in these subvolumes that were written after `snapshot` was taken, which can be of
+/// any volume in the pool.
+///
+/// # Errors
+///
+/// As [`held_bytes`].
+pub fn written_bytes(subvolumes: &[PathBuf], snapshot: &Path) -> Result<u64, Error> {
+    let measure = || {
+        let mut tally = Tally::new(Some(btrfs::info(&File::open(snapshot)?)?.created_in));
+        tally.add_all(subvolumes).map(|()| tally.bytes)
+    };
+    // Nothing is known without the snapshot.
+    Ok(unless_gone(measure()).map_err(Error::io("measure volumes"))?.unwrap_or_default())
 }
 
 /// Counts each extent and each item once.
@@ -39,27 +61,42 @@ struct Tally {
     seen: HashSet<u64>,
     bytes: u64,
     deadline: Instant,
+    /// If set, only file content from later transactions counts.
+    after: Option<u64>,
 }
 
 impl Tally {
-    fn difference(&mut self, snapshots: &[PathBuf], staying: &[PathBuf]) -> io::Result<u64> {
-        for path in staying {
-            unless_gone(self.add(path, 0))?;
-        }
+    fn new(after: Option<u64>) -> Self {
+        Self { seen: HashSet::new(), bytes: 0, deadline: Instant::now() + TIMEOUT, after }
+    }
+
+    fn difference(&mut self, going: &[PathBuf], staying: &[PathBuf]) -> io::Result<Held> {
+        self.add_all(staying)?;
         let shared = self.bytes;
-        let mut by_age = Vec::new();
-        for path in snapshots {
-            let info = unless_gone(File::open(path).and_then(|it| btrfs::info(&it)))?;
-            by_age.extend(info.map(|it| (it.created_in, path)));
+        self.add_all(going)?;
+        let is_complete = Instant::now() < self.deadline;
+        let at_least = self.bytes - shared;
+        Ok(Held { bytes: if is_complete { at_least } else { self.bytes }, at_least })
+    }
+
+    fn add_all(&mut self, paths: &[PathBuf]) -> io::Result<()> {
+        let first = self.after.unwrap_or_default();
+        let mut snapshots = Vec::new();
+        for path in paths {
+            match unless_gone(File::open(path).and_then(|it| btrfs::info(&it)))? {
+                Some(info) if info.is_read_only() => snapshots.push((info.created_in, path)),
+                Some(_) => drop(unless_gone(self.add(path, first))?),
+                None => {}
+            }
         }
-        by_age.sort();
+        snapshots.sort();
         // The blocks that are older than the previous snapshot were counted with it.
-        let mut since = 0;
-        for (created_in, path) in by_age {
+        let mut since = first;
+        for (created_in, path) in snapshots {
             unless_gone(self.add(path, since))?;
-            since = created_in;
+            since = created_in.max(first);
         }
-        Ok(if Instant::now() < self.deadline { self.bytes - shared } else { self.bytes })
+        Ok(())
     }
 
     fn add(&mut self, path: &Path, since: u64) -> io::Result<()> {
@@ -73,6 +110,9 @@ impl Tally {
     }
 
     fn count(&mut self, key: Key, data: &[u8]) {
+        if self.after.is_some() && written_in(key, data) <= self.after {
+            return;
+        }
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
         let (identity, bytes) = match extent(key, data) {
             Some([address, bytes]) => (hasher.hash_one(address), bytes),
@@ -91,6 +131,11 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
     }
+}
+
+/// The transaction from a `btrfs_file_extent_item`.
+fn written_in(key: Key, data: &[u8]) -> Option<u64> {
+    if key.kind == FILE_EXTENT { bytes_at(data, 0).map(u64::from_le_bytes) } else { None }
 }
 
 /// The address and size on disk from a `btrfs_file_extent_item`, unless its data is inline.

@@ -1,7 +1,8 @@
-//! The pool file: creates, mounts and grows it.
+//! The pool file: creates, mounts, resizes and removes it.
 //!
 //! The file gets its name only when it is formatted and durable, and a file of that name is never
-//! formatted. Growth goes upwards from the file to the device to btrfs, and each step can be repeated.
+//! formatted. Growth goes upwards from the file to the device to btrfs, and a cut goes downwards. So btrfs
+//! never exceeds the file, and a growth into the file's unused tail ends either one after a crash.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,9 +13,9 @@ use std::process::Command;
 use nix::errno::Errno;
 use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::budget::MIB;
 use crate::loop_device::{self, LoopDevice};
-use crate::sizing::MIB;
-use crate::{Error, btrfs, mount_point, program};
+use crate::{Error, btrfs, mount_point, program, subvolume};
 
 pub(crate) const NAME: &str = ".pool.img";
 /// Each attempt has its own file, because the `mkfs.btrfs` of a killed daemon may still run.
@@ -28,7 +29,8 @@ const MKFS_OPTIONS: [&str; 7] = [
     "--sectorsize=4096",
     "--nodesize=4096",
 ];
-const MOUNT_OPTIONS: &str = "nodiscard,nodatacow";
+/// A move that a crash has interrupted must not resume before the budget has allowed it again.
+const MOUNT_OPTIONS: &str = "nodiscard,nodatacow,skip_balance";
 
 /// Loads the kernel's modules, so that a host without them gets no file.
 pub(crate) fn check_kernel(dir: &Path) -> Result<(), Error> {
@@ -93,6 +95,26 @@ pub(crate) fn mount(dir: &Path, root: &Path) -> Result<(), Error> {
     Ok(())
 }
 
+/// Deletes the file below the mounted pool `root`, unless the pool has an entry. Returns whether it did.
+pub(crate) fn remove_if_empty(dir: &Path, root: &Path) -> Result<bool, Error> {
+    let failed = |cause| Error::Io { action: "remove the empty pool", cause };
+    let pool = File::open(root).map_err(failed)?;
+    if subvolume::first_entry(&pool).map_err(failed)?.is_some() {
+        return Ok(false);
+    }
+    mount_point::unmount(root).map_err(failed)?;
+    // Only now can nothing enter the pool.
+    if subvolume::first_entry(&pool).map_err(failed)?.is_some() {
+        return mount(dir, root).map(|()| false);
+    }
+    drop(pool);
+    // This also ends the mounts in other namespaces, which would keep the file's blocks.
+    mount_point::remove(root).map_err(failed)?;
+    fs::remove_file(dir.join(NAME)).map_err(failed)?;
+    tracing::info!("removed the empty pool");
+    Ok(true)
+}
+
 /// A pool file that was copied or restored may be sparse.
 fn fill_holes(file: &File) -> io::Result<()> {
     let metadata = file.metadata()?;
@@ -133,7 +155,7 @@ impl Image {
         Ok(Some(Self { path, length, loop_device, device }))
     }
 
-    /// Bytes of the file that an interrupted growth left unused, rounded down to MiB.
+    /// Bytes of the file that an interrupted resize left unused, rounded down to MiB.
     pub(crate) fn unused_tail(&self) -> u64 {
         (self.length - self.device.size) / MIB * MIB
     }
@@ -146,8 +168,23 @@ impl Image {
         // After a power cut, btrfs would refuse a file that is shorter than its recorded size.
         file.sync_all()?;
         self.loop_device.resize_to_file()?;
-        btrfs::resize_to_device(root)?;
+        btrfs::cancel_balance(root)?;
+        btrfs::resize(root, self.device.size + added)?;
         tracing::info!(size = self.device.size + added, "grew the pool file");
+        Ok(())
+    }
+
+    /// Gives all beyond `size` back to the disk. No chunk may be there.
+    pub(crate) fn cut(&self, root: &File, size: u64) -> io::Result<()> {
+        btrfs::cancel_balance(root)?;
+        btrfs::resize(root, size)?;
+        // The new size must be durable before the file is shorter than the old one.
+        btrfs::sync(root)?;
+        let file = File::options().write(true).open(&self.path)?;
+        file.set_len(btrfs::first_device(root)?.size)?;
+        file.sync_all()?;
+        self.loop_device.resize_to_file()?;
+        tracing::info!(size, "shrank the pool file");
         Ok(())
     }
 }

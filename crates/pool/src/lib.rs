@@ -8,10 +8,12 @@
 //!
 //! [`Pool`] keeps no descriptor open and asks the kernel in each call. So a restarted daemon continues
 //! where a killed one stopped, and the host can unmount the pool when it shuts down.
+//! [`budget`] decides the file's size, and [`shrinking`] the safe steps to a smaller one.
 //! The caller decides which subvolumes exist. Decision 120 has the reasons for the options.
 #![warn(missing_docs)]
 
 mod btrfs;
+mod budget;
 mod error;
 mod held;
 mod image;
@@ -19,14 +21,14 @@ mod loop_device;
 mod mount_point;
 mod pool;
 mod program;
-mod sizing;
+mod shrinking;
 pub mod subvolume;
 
 pub use btrfs::is_subvolume;
+pub use budget::{Pressure, Usage, host_share};
 pub use error::Error;
-pub use held::held_bytes;
+pub use held::{Held, held_bytes, written_bytes};
 pub use pool::Pool;
-pub use sizing::Usage;
 
 /// The pool's name in the volume directory.
 pub const FOLDER: &str = ".pool";

@@ -1,4 +1,6 @@
-//! Finds or creates the pool, and keeps space free in it.
+//! Finds or creates the pool, and keeps it at the size that its budget decides.
+
+mod resize;
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
@@ -10,9 +12,10 @@ use std::time::{Duration, Instant};
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use swarm_disk::Space;
 
+use crate::budget::{Budget, MIN_SIZE};
 use crate::image::{self, Image};
-use crate::sizing::{self, MIN_SIZE};
 use crate::{Error, FOLDER, Usage, btrfs, mount_point, program, subvolume};
+use resize::Resized;
 
 /// The pool's subvolume on another disk.
 const ON_OTHER_DISK: &str = "swarm-pool";
@@ -21,6 +24,8 @@ const RECLAIM_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a caller waits for these blocks, and how often it checks.
 const CLEANING_TIMEOUT: Duration = Duration::from_secs(15);
 const CLEANING_POLL: Duration = Duration::from_millis(200);
+/// How long an empty pool stays after a caller has asked for space, because that caller is about to use it.
+const IDLE_PERIOD: Duration = Duration::from_secs(15);
 
 /// The pool of one volume directory. Dropping it leaves the pool mounted.
 #[derive(Debug)]
@@ -29,31 +34,24 @@ pub struct Pool {
     root: PathBuf,
     other_disk: Option<PathBuf>,
     reserve: u64,
-    /// Also serializes mounts and growth.
+    free_space: Option<u64>,
+    /// Also serializes mounts and resizes.
     upkeep: Mutex<Upkeep>,
 }
 
 #[derive(Debug, Default)]
 struct Upkeep {
     reclaimed_at: Option<Instant>,
-    growth_fails: bool,
+    /// When a caller last created the pool, or asked for space.
+    needed_at: Option<Instant>,
+    resizes: resize::Resizes,
 }
 
-/// The state of an open pool at one moment, in bytes.
+/// The state of an open pool at one moment.
 struct Reading {
     root: File,
     image: Option<Image>,
-    size: u64,
-    used: u64,
-    /// Excludes the reserve if the pool shares its file system.
-    free: u64,
-    room: u64,
-}
-
-impl Reading {
-    fn margin(&self) -> u64 {
-        sizing::margin(self.size + self.room)
-    }
+    budget: Budget,
 }
 
 impl Pool {
@@ -66,8 +64,16 @@ impl Pool {
             root: volume_dir.join(FOLDER),
             other_disk,
             reserve,
+            free_space: None,
             upkeep: Mutex::default(),
         }
+    }
+
+    /// Sets the free bytes that programs in the pool should see. With `None`, they depend on the sizes of the
+    /// pool and the disk.
+    #[must_use]
+    pub fn with_free_space(self, free_space: Option<u64>) -> Self {
+        Self { free_space, ..self }
     }
 
     /// The pool's folder. While the pool is open, this is the root of a subvolume.
@@ -100,7 +106,8 @@ impl Pool {
         self.create_at_most(u64::MAX)
     }
 
-    /// Grows the pool before it fills. Call it several times a second.
+    /// Grows the pool before it fills, and cuts off space that it should give back. Call it several times a
+    /// second.
     ///
     /// # Errors
     ///
@@ -109,26 +116,30 @@ impl Pool {
     pub fn maintain(&self) -> Result<Usage, Error> {
         let mut upkeep = self.lock();
         let mut now = self.read()?;
-        if let Some(image) = &now.image {
-            let bytes = sizing::growth(image.device.size, image.device.unallocated, now.room);
-            if bytes > 0 || image.unused_tail() > 0 {
-                let failure = image.grow(&now.root, bytes).err();
+        match upkeep.resizes.follow_budget(&now) {
+            Resized::No => {}
+            Resized::Yes => now = self.read()?,
+            Resized::CannotGrow => {
                 now = self.read()?;
-                if let Some(error) = &failure {
-                    now.room = 0;
-                    if !upkeep.growth_fails {
-                        tracing::warn!(%error, "cannot grow the pool file");
-                    }
-                }
-                upkeep.growth_fails = failure.is_some();
+                now.budget.has_growth_failed = true;
             }
         }
-        let is_full = now.free + now.room < now.margin();
-        if is_full {
+        let usage = now.budget.usage();
+        if usage.is_full {
             upkeep.reclaim(&now.root);
         }
-        let is_short = now.free + now.room < now.margin() / 2 * 3;
-        Ok(Usage { size: now.size, used: now.used, room: now.room, is_full, is_short })
+        Ok(usage)
+    }
+
+    /// The pool's space, without a resize.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::maintain`].
+    pub fn usage(&self) -> Result<Usage, Error> {
+        // A resize changes the file and the disk one after the other.
+        let _upkeep = self.lock();
+        Ok(self.read()?.budget.usage())
     }
 
     /// Waits until the blocks of all destroyed subvolumes count as free, but at most for 15 s.
@@ -160,19 +171,42 @@ impl Pool {
     /// [`Error::Full`], in which case the pool has not grown, and those of [`Self::maintain`].
     pub fn reserve(&self, bytes: u64) -> Result<(), Error> {
         let mut upkeep = self.lock();
-        let now = self.read()?;
-        let needed = bytes.saturating_add(now.margin());
-        let free = now.free + now.room;
+        upkeep.needed_at = Some(Instant::now());
+        let Reading { root, image, budget } = self.read()?;
+        let needed = bytes.saturating_add(budget.margin());
+        let free = budget.free() + budget.room();
         if needed > free {
-            upkeep.reclaim(&now.root);
+            upkeep.reclaim(&root);
             return Err(Error::Full { needed, free });
         }
-        match &now.image {
-            Some(image) if needed > now.free => image
-                .grow(&now.root, sizing::growth_for(needed - now.free, now.room))
+        if bytes > 0 {
+            upkeep.resizes.promise(budget.used + needed);
+        }
+        match &image {
+            Some(image) if needed > budget.free() => image
+                .grow(&root, budget.growth_for(needed - budget.free()))
                 .map_err(Error::io("grow the pool file")),
             _ => Ok(()),
         }
+    }
+
+    /// Deletes a pool file that holds nothing, and returns whether it did. The other kinds of pool take no
+    /// space, so they stay.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::maintain`], and a system call fails.
+    pub fn remove_if_empty(&self) -> Result<bool, Error> {
+        let mut upkeep = self.lock();
+        let is_needed = upkeep.needed_at.is_some_and(|at| at.elapsed() < IDLE_PERIOD);
+        if is_needed || upkeep.resizes.is_moving() || self.read()?.image.is_none() {
+            return Ok(false);
+        }
+        let is_removed = image::remove_if_empty(&self.volume_dir, &self.root)?;
+        if is_removed {
+            *upkeep = Upkeep::default();
+        }
+        Ok(is_removed)
     }
 
     /// Unmounts the pool and removes its immutable mount point. The data stays.
@@ -247,7 +281,8 @@ impl Pool {
     }
 
     fn create_at_most(&self, max_size: u64) -> Result<(), Error> {
-        let _upkeep = self.lock();
+        let mut upkeep = self.lock();
+        upkeep.needed_at = Some(Instant::now());
         match self.mount() {
             Err(Error::Missing { .. }) => {}
             other => return other,
@@ -272,16 +307,26 @@ impl Pool {
         image::check_kernel(&self.volume_dir)?;
         image::remove_drafts(&self.volume_dir)
             .map_err(Error::io("remove an unfinished pool file"))?;
-        let room = self.room()?;
-        if room < MIN_SIZE {
-            return Err(Error::Full { needed: MIN_SIZE, free: room });
+        let budget = self.budget(0, 0, Some(0), measure(&self.volume_dir)?);
+        if budget.room() < MIN_SIZE {
+            return Err(Error::Full { needed: MIN_SIZE, free: budget.room() });
         }
-        image::create(&self.volume_dir, sizing::first_size(room).min(max_size))
+        image::create(&self.volume_dir, budget.file_size().clamp(MIN_SIZE, max_size))
     }
 
-    fn room(&self) -> Result<u64, Error> {
-        let space = Space::of(&self.volume_dir).map_err(Error::io("measure the pool's disk"))?;
-        Ok(space.map_or(0, |space| sizing::room(space.free, self.reserve)))
+    fn budget(&self, size: u64, used: u64, allocated: Option<u64>, disk: Space) -> Budget {
+        let Self { reserve, free_space, .. } = *self;
+        Budget {
+            size,
+            used,
+            allocated,
+            disk,
+            reserve,
+            free_space,
+            is_shrink_requested: false,
+            is_metadata_tight: false,
+            has_growth_failed: false,
+        }
     }
 
     fn read(&self) -> Result<Reading, Error> {
@@ -299,12 +344,29 @@ impl Pool {
         let free = (space.f_bavail * space.f_frsize).saturating_sub(pending);
         let used = size.saturating_sub(free);
         let image = Image::below(&root, &self.volume_dir)?;
-        Ok(if let Some(tail) = image.as_ref().map(Image::unused_tail) {
-            Reading { root, image, size, used, free, room: tail + self.room()? }
-        } else {
-            Reading { root, image, size, used, free: free.saturating_sub(self.reserve), room: 0 }
-        })
+        let budget = match &image {
+            Some(image) => {
+                let mut disk = measure(&self.volume_dir)?;
+                // The pool can take back what an interrupted resize has left.
+                disk.free += image.unused_tail();
+                disk.used = disk.used.saturating_sub(image.unused_tail());
+                let allocated = image.device.size - image.device.unallocated;
+                let is_metadata_tight =
+                    btrfs::is_metadata_tight(&root).map_err(Error::io("measure the pool"))?;
+                Budget {
+                    is_metadata_tight,
+                    ..self.budget(image.device.size, used, Some(allocated), disk)
+                }
+            }
+            None => self.budget(size, used, None, Space { free, used, inodes: None }),
+        };
+        Ok(Reading { root, image, budget })
     }
+}
+
+fn measure(dir: &Path) -> Result<Space, Error> {
+    let space = Space::of(dir).map_err(Error::io("measure the pool's disk"))?;
+    Ok(space.unwrap_or(Space { free: 0, used: 0, inodes: None }))
 }
 
 impl Upkeep {

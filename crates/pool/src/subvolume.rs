@@ -295,7 +295,7 @@ fn identity(dir: &File) -> io::Result<[u64; 2]> {
     dir.metadata().map(|found| [found.dev(), found.ino()])
 }
 
-fn first_entry(dir: &File) -> io::Result<Option<OsString>> {
+pub(crate) fn first_entry(dir: &File) -> io::Result<Option<OsString>> {
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = OsStr::from_bytes(entry.file_name().to_bytes());

@@ -56,7 +56,7 @@ impl Runtime {
     ///
     /// If less than the reserve is left there, or on the disk of the images.
     pub fn free_bytes(&self, dir: &Path, what: &str) -> Result<u64, DiskFull> {
-        let own = FreeSpace::of(dir, self.options.disk_reserve);
+        let own = self.options.free_space(dir);
         self.images.disk.layers.iter().chain([&own]).try_for_each(|it| it.check(what))?;
         Ok(own.space().map_or(u64::MAX, |it| it.free.saturating_sub(own.reserve)))
     }
@@ -66,13 +66,13 @@ impl DiskSpace {
     /// Asks containerd where the snapshotter keeps its files.
     pub(crate) async fn find(link: &Link, options: &Options) -> Result<Self, Error> {
         let dir = link.plugin_root("io.containerd.snapshotter.v1", &options.snapshotter).await?;
-        let layers = dir.map(|dir| FreeSpace::of(&dir, options.disk_reserve));
+        let layers = dir.map(|dir| options.free_space(&dir));
         Ok(Self { layers, ..Self::default() })
     }
 
     /// The same disk with another reserve.
     pub(crate) fn with_reserve(&self, reserve: u64) -> Self {
-        let layers = self.layers.as_ref().map(|it| FreeSpace::of(&it.dir, reserve));
+        let layers = self.layers.clone().map(|it| FreeSpace { reserve, ..it });
         Self { layers, ..Self::default() }
     }
 

@@ -23,7 +23,7 @@ impl Runtime {
     /// The reserve of each of these disks, and that of the volumes.
     pub(crate) fn reserves(&self) -> Vec<FreeSpace> {
         let dirs = self.disk_dirs().into_iter().chain([self.options.volume_dir.as_path()]);
-        dirs.map(|dir| FreeSpace::of(dir, self.options.disk_reserve)).collect()
+        dirs.map(|dir| self.options.free_space(dir)).collect()
     }
 
     /// Frees some blocks on each full disk, for the writes of a stop or a removal. If that fails, these

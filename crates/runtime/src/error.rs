@@ -9,9 +9,9 @@ use crate::registry::error::RegistryError;
 /// Something does not fit on the disk. The part that was written is removed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "not enough disk space: {what} would leave less than {limit} free in {}; remove unused \
-     images (`swarm image prune --all`) or use a larger disk",
-    .dir.display()
+    "not enough disk space: {what} would leave less than {limit} free in {}; {}",
+    .dir.display(),
+    space_advice(.holders.as_deref())
 )]
 pub struct DiskFull {
     /// The thing that was written, such as `layer sha256:...`.
@@ -20,6 +20,17 @@ pub struct DiskFull {
     pub limit: String,
     /// Directory on the full file system.
     pub dir: PathBuf,
+    /// What holds that file system's space, as a list of kinds and sizes; `None` if that is not known.
+    pub holders: Option<String>,
+}
+
+fn space_advice(holders: Option<&str>) -> String {
+    let remedy =
+        "remove unused images (`swarm image prune --all`) or volumes, or use a larger disk";
+    match holders {
+        Some(holders) => format!("the disk holds {holders}: see `swarm doctor`, {remedy}"),
+        None => remedy.to_owned(),
+    }
 }
 
 /// Errors of the runtime, with one variant for each case that callers handle differently.

@@ -6,21 +6,23 @@ use std::path::{Path, PathBuf};
 use rustix::fs::statvfs;
 use swarm_disk::Space;
 
+use crate::SpaceHolders;
 use crate::error::DiskFull;
 
 /// Inodes that images leave free: some file systems have a fixed number of them.
 pub(crate) const INODE_RESERVE: u64 = 10_000;
 
 /// A directory, and the bytes that stay free on its file system.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FreeSpace {
     pub(crate) dir: PathBuf,
     pub(crate) reserve: u64,
+    pub(crate) holders: SpaceHolders,
 }
 
 impl FreeSpace {
     pub(crate) fn of(dir: &Path, reserve: u64) -> Self {
-        Self { dir: dir.to_owned(), reserve }
+        Self { dir: dir.to_owned(), reserve, holders: SpaceHolders::default() }
     }
 
     /// Refuses more of `what` when less than the reserve is left.
@@ -33,7 +35,8 @@ impl FreeSpace {
         } else {
             return Ok(());
         };
-        Err(DiskFull { what: what.to_owned(), limit, dir: self.dir.clone() })
+        let holders = self.holders.summary(&self.dir);
+        Err(DiskFull { what: what.to_owned(), limit, dir: self.dir.clone(), holders })
     }
 
     /// As [`Self::check`], for a write to `path`. Always passes if `path` is on another file system.
@@ -45,7 +48,11 @@ impl FreeSpace {
             return Ok(());
         }
         let checked = Self::of(path, self.reserve).check(what);
-        checked.map_err(|full| DiskFull { dir: self.dir.clone(), ..full })
+        checked.map_err(|full| DiskFull {
+            dir: self.dir.clone(),
+            holders: self.holders.summary(&self.dir),
+            ..full
+        })
     }
 
     /// `None` if the file system has no limit (a tmpfs may not) or cannot be read. In the latter case the

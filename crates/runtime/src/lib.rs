@@ -105,4 +105,4 @@ pub use trial::{FirstProcess, TrialError};
 pub use volumes::activity::FreezeTurn;
 pub use volumes::clear::remove as remove_tree;
 pub use volumes::history::{HistorySettings, KeptSnapshot, LastSnapshot};
-pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize, VolumeSnapshot};
+pub use volumes::{NewVolume, SpaceHolders, StagingDir, Volume, VolumeSize, VolumeSnapshot};

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use crate::SpaceHolders;
 use crate::archive::ArchiveLimits;
+use crate::free_space::FreeSpace;
 use crate::registry::Settings;
 use crate::sockets::{Protocol, Sockets};
 
@@ -37,6 +39,8 @@ pub struct Options {
     pub volume_dir: PathBuf,
     /// Mount point of a btrfs disk for the pool. With `None`, the pool is on the disk of `volume_dir`.
     pub pool_dir: Option<PathBuf>,
+    /// Free bytes that programs in the pool should see; `None` chooses them by the sizes of pool and disk.
+    pub pool_free_space: Option<u64>,
     /// Host paths that replace the sources of bind mounts. The keys are the original sources.
     pub bind_aliases: BTreeMap<PathBuf, PathBuf>,
     /// Sources of bind mounts for which a container gets a socket of its own from `sockets`.
@@ -62,6 +66,8 @@ pub struct Options {
     pub limits: ArchiveLimits,
     /// Bytes that images, archives, logs and volumes leave free on their disks.
     pub disk_reserve: u64,
+    /// Where [`crate::Runtime::watch_pool`] records what holds a short disk, for the errors about it.
+    pub space_holders: SpaceHolders,
 }
 
 impl Default for Options {
@@ -79,6 +85,7 @@ impl Default for Options {
             exec_dir: "/run/swarm/exec".into(),
             volume_dir: "/var/lib/swarm/volumes".into(),
             pool_dir: None,
+            pool_free_space: None,
             bind_aliases: BTreeMap::new(),
             api_sources: BTreeMap::new(),
             sockets: None,
@@ -90,11 +97,17 @@ impl Default for Options {
             cdi_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             limits: ArchiveLimits::default(),
             disk_reserve: swarm_disk::RESERVE,
+            space_holders: SpaceHolders::default(),
         }
     }
 }
 
 impl Options {
+    /// The reserve on the disk with `dir`.
+    pub(crate) fn free_space(&self, dir: &Path) -> FreeSpace {
+        FreeSpace { holders: self.space_holders.clone(), ..FreeSpace::of(dir, self.disk_reserve) }
+    }
+
     pub(crate) fn registries(&self) -> Settings<'_> {
         Settings { own: &self.registries_dir, docker: &self.docker_certs_dir }
     }

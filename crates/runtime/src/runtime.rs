@@ -94,6 +94,7 @@ impl Runtime {
             let starts = Arc::new(Pool::new(starts, (starts * 3 / 4).max(1)));
             let other_disk = options.pool_dir.clone();
             let pool = swarm_pool::Pool::new(&options.volume_dir, other_disk, options.disk_reserve);
+            let pool = pool.with_free_space(options.pool_free_space);
             Ok(Self {
                 link,
                 searches: Arc::new(Pool::new(MAX_SEARCHES, MAX_SEARCHES / 2)),

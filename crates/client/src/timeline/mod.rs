@@ -9,6 +9,7 @@ mod error;
 mod gather;
 mod plan;
 mod release;
+mod space;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub use choice::{Choice, Target, Unchanged, UnchangedReason};
 pub use error::RestoreError;
 pub use gather::Backups;
 pub use plan::{RestoreOptions, RestorePlan};
+pub use space::space_warnings;
 pub use state::{SavedState, StateKind};
 
 /// Whose states a [`Timeline`] lists.

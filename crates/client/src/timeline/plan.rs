@@ -1,13 +1,19 @@
 //! What the restore of a stack will do, for the command line and the web page.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use swarm_types::history::SnapshotReason;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::text::{human_duration, short_id};
-use swarm_types::{NodeId, RequestId, Timestamp};
+use swarm_types::{Node, NodeId, RequestId, Timestamp};
 
-use super::{Choice, RestoreError, SavedState, StateKind, Subject, Target, UnchangedReason};
-use crate::{Client, ClientError, RestoreOutcome, RestoreStack, StartedOperation, WriteMode};
+use super::{
+    Choice, RestoreError, SavedState, StateKind, Subject, Target, UnchangedReason, space_warnings,
+};
+use crate::{
+    Client, ClientError, Consistency, RestoreOutcome, RestoreStack, StartedOperation, WriteMode,
+};
 
 /// What a user can add to the target of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -99,6 +105,19 @@ impl RestorePlan {
         self.rows(time).iter().map(|(verb, object)| format!("{verb:<12} {object}")).collect()
     }
 
+    fn warn_of_space(&mut self, nodes: &[Node]) {
+        let Some(id) = self.undo_id() else { return };
+        let mut by_node = BTreeMap::<NodeId, Vec<&str>>::new();
+        for state in self.choice.states.iter().filter(|it| self.replaces(it)) {
+            if let Some(node) = state.node {
+                by_node.entry(node).or_default().push(&state.volume);
+            }
+        }
+        for (node, volumes) in by_node {
+            self.warnings.extend(space_warnings(nodes, node, &volumes, &id));
+        }
+    }
+
     fn replaces(&self, state: &SavedState) -> bool {
         !self.choice.without_data.contains(&state.volume)
     }
@@ -130,14 +149,19 @@ impl Client {
             let mut warnings = Vec::from_iter(choice.gaps.iter().map(ToString::to_string));
             warnings.extend_from_slice(&choice.warnings);
             warnings.extend_from_slice(&outcome.warnings);
-            Ok(RestorePlan {
+            let mut plan = RestorePlan {
                 choice,
                 request,
                 outcome,
                 warnings,
                 planned_at: Timestamp::now(),
                 is_preview: options.is_preview,
-            })
+            };
+            // A restore must not fail for the sake of a warning.
+            if let Ok(nodes) = self.nodes(Consistency::Stale).await {
+                plan.warn_of_space(&nodes.value);
+            }
+            Ok(plan)
         })
     }
 

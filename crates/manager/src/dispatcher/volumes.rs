@@ -10,6 +10,7 @@ use swarm_proto::{field, v1};
 use swarm_raft::{Lane, ProposeError};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::pool::PoolReport;
+use swarm_types::object::space::MAX_HOLDERS;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
 use swarm_types::object::volume_image::{ImageRecord, MAX_RECORDS};
 use swarm_types::{
@@ -203,6 +204,8 @@ fn pool(pool: v1::PoolReport) -> Result<Box<PoolReport>, Status> {
     let mut pool = PoolReport::try_from(pool).map_err(invalid)?;
     pool.histories.retain(|it| is_volume_name(&it.name));
     pool.histories.truncate(MAX_REPORTED);
+    pool.holders.retain(|it| it.volume.is_empty() || is_volume_name(&it.volume));
+    pool.holders.truncate(MAX_HOLDERS);
     for history in &mut pool.histories {
         history.fault = history.fault.as_ref().map(clean_fault);
     }

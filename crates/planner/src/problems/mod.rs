@@ -22,6 +22,7 @@ mod readiness;
 mod repository;
 mod requests;
 mod services;
+mod space;
 mod survived;
 mod unprotected;
 mod volume_users;

@@ -14,8 +14,8 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, NodeId};
 
 use super::observations::Observations;
-use super::pools;
 use super::wording::{fault, in_words};
+use super::{pools, space};
 use crate::node_names::hostname;
 use crate::volumes::failover::is_pending;
 use crate::{VolumeStatus, recovery_advice};
@@ -62,7 +62,7 @@ pub(super) fn problems(
         all.extend(unreachable(node, observed));
         all.extend(reported_by_host(node, observed));
         all.extend(waiver(view, node));
-        all.extend(disk(node));
+        all.extend(disk(node).map(|it| space::explain(view, node, it)));
         all.extend(pools::problem(view, node));
         all.extend(node.description.host.exposed_ports.iter().map(|it| exposed(node, *it)));
         all.extend(certificate(node, observed));

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::CopyFault;
-use swarm_types::problem::{Problem, ProblemKind};
+use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::binary_size;
 use swarm_types::{Node, NodeId, Volume};
 
-use super::nodes;
+use super::{nodes, space};
 use crate::volumes::pool::is_pooled;
 
 const SUFFIX: &str = "/pool";
@@ -34,7 +34,9 @@ pub(super) fn cause_of(view: &Snapshot, volume: &Volume) -> Option<String> {
 
 /// The problem of a node that is ready.
 pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
-    cause(view, node.id)?;
+    if cause(view, node.id).is_none() {
+        return shortage(view, node);
+    }
     let pool = node.pool.as_ref()?;
     let mut text = match &pool.fault {
         Some(fault) => format!(": {fault}"),
@@ -57,8 +59,21 @@ pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
     let problem = nodes::of_node(node, SUFFIX, ProblemKind::Disk, &text, &advice);
     Some(match &pool.fault {
         Some(fault) => problem.with_fault(fault),
-        None => Problem { cause: nodes::cause(view, node.id), ..problem },
+        None => {
+            Problem { cause: nodes::cause(view, node.id), ..space::explain(view, node, problem) }
+        }
     })
+}
+
+/// History gives way by itself, so a pool that is short of space needs an admin only for what was set aside.
+fn shortage(view: &Snapshot, node: &Node) -> Option<Problem> {
+    if !space::has_large_set_aside(view, node) {
+        return None;
+    }
+    let text = ": its pool is short of space";
+    let problem = nodes::of_node(node, SUFFIX, ProblemKind::Disk, text, "");
+    let problem = space::explain(view, node, problem);
+    Some(Problem { severity: Severity::Warning, cause: nodes::cause(view, node.id), ..problem })
 }
 
 /// A clause that names the affected volumes; empty without any.

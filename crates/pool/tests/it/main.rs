@@ -5,5 +5,6 @@
 mod faults;
 mod kinds;
 mod rig;
+mod shrinking;
 mod space;
 mod subvolumes;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use swarm_disk::Space;
-use swarm_pool::{Error, subvolume};
+use swarm_pool::{Error, Pool, subvolume};
 use testkit::Wait;
 
 use crate::rig::{MIB, RESERVE, Rig, fill, sh};
@@ -15,6 +15,24 @@ fn tiny_disk_gets_no_pool() {
 
     assert!(matches!(rig.pool.create(), Err(Error::Full { .. })));
     assert_eq!(sh(&rig.disk, "ls -A"), "lost+found");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn programs_see_six_gibibytes_on_a_large_disk_or_what_the_node_sets() {
+    for (setting, expected) in [(None, 6..8), (Some(20_480 * MIB), 20..24), (Some(0), 2..4)] {
+        let mut rig = Rig::ext4(70_000);
+        rig.pool = Pool::new(&rig.disk, None, RESERVE).with_free_space(setting);
+        let volume = rig.volume();
+
+        for file in ["a", "b", "c"] {
+            rig.pool.maintain().unwrap();
+
+            let free = Space::of(&volume).unwrap().unwrap().free >> 30;
+            assert!(expected.contains(&free), "{setting:?}: {free} GiB");
+            sh(&volume, &format!("fallocate -l 1G {file}"));
+        }
+    }
 }
 
 #[test]

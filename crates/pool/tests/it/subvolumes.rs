@@ -213,7 +213,7 @@ fn snapshots_hold_what_was_overwritten_or_deleted_and_their_removal_frees_it() {
         taken.push(path);
         sh(&live[0], &format!("{change}; sync -f ."));
 
-        let held = held_bytes(&taken, &live).unwrap();
+        let held = held_bytes(&taken, &live).unwrap().bytes;
 
         assert!(held.abs_diff(expected * MIB) < 3 * MIB, "{change}: {held}");
     }

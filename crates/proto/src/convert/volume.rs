@@ -4,6 +4,7 @@ use swarm_types::Volume;
 use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::pool::{HistoryShortfall, PoolReport};
+use swarm_types::object::space::{HolderKind, SpaceHolder};
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
@@ -15,6 +16,7 @@ use crate::{DecodeError, v1};
 
 words! {
     VolumeScope { Single, PerNode }
+    HolderKind { Volume, History, SetAside, Spare, Other }
 }
 
 mirror!(Volume {
@@ -42,7 +44,9 @@ mirror!(PoolReport {
     fault: maybe_fault,
     unavailable: same,
     histories: list,
+    holders: list,
 });
+mirror!(SpaceHolder { kind: word, volume: same, snapshot: maybe_id, bytes: same });
 mirror!(HistoryShortfall { volume: id, name: same, fault: maybe_fault, is_cut: same } as {
     oldest_ns = oldest: maybe_time,
 });

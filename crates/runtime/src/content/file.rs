@@ -52,7 +52,7 @@ impl BlobWriter {
     /// The file is on the disk of the content store, if this process can write there.
     pub(crate) async fn new(link: &Link, options: &Options) -> Result<Self, Error> {
         let create = |dir: &Path| -> io::Result<(File, FreeSpace)> {
-            Ok((tempfile::tempfile_in(dir)?, FreeSpace::of(dir, options.disk_reserve)))
+            Ok((tempfile::tempfile_in(dir)?, options.free_space(dir)))
         };
         let in_store = super::folder(link).await?.and_then(|dir| create(&dir).ok());
         let created = in_store.map_or_else(|| create(&options.spool_dir), Ok);

@@ -52,7 +52,6 @@ use crate::archive::{self, Bundle, Contents, Manifest};
 use crate::container::IMAGE;
 use crate::content;
 use crate::error::Tolerate;
-use crate::free_space::FreeSpace;
 use crate::reference::repository;
 use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Options, Runtime, full_name, lease};
@@ -151,8 +150,8 @@ impl Runtime {
         name: Option<&str>,
         permit: Option<crate::Permit>,
     ) -> Result<Contents, Error> {
-        let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
-        let spool = FreeSpace::of(spool_dir, *disk_reserve);
+        let Options { spool_dir, limits, .. } = &*self.options;
+        let spool = self.options.free_space(spool_dir);
         archive::read(archive, name.map(str::to_owned), &spool, *limits, permit).await
     }
 
@@ -174,8 +173,8 @@ impl Runtime {
         tar: impl AsyncRead + Send + Unpin,
         wanted: Import,
     ) -> Result<Vec<Image>, Error> {
-        let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
-        let spool = FreeSpace::of(spool_dir, *disk_reserve);
+        let Options { spool_dir, limits, .. } = &*self.options;
+        let spool = self.options.free_space(spool_dir);
         let (bundle, _files) = archive::import::read(tar, wanted, spool, *limits).await?;
         let images = self.store_bundles(&[bundle]).await?;
         for Image { name, digest, config, .. } in &images {

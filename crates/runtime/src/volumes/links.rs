@@ -144,7 +144,7 @@ mod tests {
     fn subvolume_whose_deletion_was_lost_goes_with_the_trash() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let pool = swarm_pool::Pool::new(dir, None, 0);
+        let pool = swarm_pool::Pool::new(dir, None, 0).with_free_space(Some(0));
         pool.create().unwrap();
         let files = create(dir, dir, "link", "pg").unwrap();
         subvolume::create(&files).unwrap();

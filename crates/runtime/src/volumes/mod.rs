@@ -13,7 +13,7 @@
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
 //! - [`fingerprint`]: tells whether two folders have the same files.
-//! - [`size`]: measures the disk usage of volumes.
+//! - [`size`]: measures the disk usage of volumes. [`holders`] finds what fills a short disk.
 //! - [`subpath`]: mounts a part of a volume.
 //!
 //! These functions block, so they run on threads for blocking calls.
@@ -30,6 +30,7 @@ pub(crate) mod counters;
 pub(crate) mod fill;
 pub(crate) mod fingerprint;
 pub(crate) mod history;
+mod holders;
 mod images;
 mod links;
 pub(crate) mod options;
@@ -51,6 +52,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
 use crate::locks::Locks;
 use crate::{Error, Events, Runtime};
+pub use holders::SpaceHolders;
 pub use size::VolumeSize;
 pub use snapshots::VolumeSnapshot;
 pub use staging::StagingDir;

@@ -1,4 +1,4 @@
-//! Keeps the node's btrfs pool mounted and large enough, and puts volumes into it.
+//! Keeps the node's btrfs pool mounted and at its size, and puts volumes into it.
 //!
 //! The `_data` of a pooled volume is one of the [`links`]. Without the pool it dangles, so the volume
 //! is not reported, and no container starts on it.
@@ -37,7 +37,7 @@ const REPORT_STEPS: u64 = 50;
 const NEXT: &str = "_data.new";
 
 impl Runtime {
-    /// Grows the pool, mounts it when it returns, and expires snapshots, until the future is dropped.
+    /// Resizes, mounts and removes the pool as needed, and expires snapshots, until the future is dropped.
     pub fn watch_pool(&self) -> BoxFuture<'static, Infallible> {
         let runtime = self.clone();
         Box::pin(async move {
@@ -47,6 +47,7 @@ impl Runtime {
                 never = runtime.keep_snapshots_expired() => never,
                 never = runtime.keep_history_thinned() => never,
                 never = runtime.keep_space_free() => never,
+                never = runtime.keep_holders_known() => never,
             }
         })
     }
@@ -69,7 +70,28 @@ impl Runtime {
             if let Err(error) = self.expire_snapshots(&report).await {
                 warn!(%error, "cannot remove old snapshots; retrying");
             }
+            if let Err(error) = self.remove_empty_pool().await {
+                warn!(%error, "cannot remove the empty pool; retrying");
+            }
         }
+    }
+
+    async fn remove_empty_pool(&self) -> Result<(), Error> {
+        const ACTION: &str = "remove the empty pool";
+        let pool = Arc::clone(&self.volume_pool);
+        let work = move |dir: &Path| {
+            let is_empty = links::entries(pool.root()).map_err(Error::io(ACTION))?.is_empty();
+            // Without a pool, volumes that lack their files would keep the node from creating one.
+            if !is_empty || !unavailable(dir)?.is_empty() {
+                return Ok(false);
+            }
+            links::empty_trash(dir).map_err(Error::io(ACTION))?;
+            Ok(pool.remove_if_empty()?)
+        };
+        if self.on_disk(ACTION, work).await? {
+            self.check_pool().await;
+        }
+        Ok(())
     }
 
     async fn keep_trash_emptied(&self) -> Infallible {
@@ -83,14 +105,15 @@ impl Runtime {
         }
     }
 
-    /// The state of the pool; `None` while this node has never needed one.
+    /// The state of the pool; `None` while this node needs none.
     #[must_use]
     pub fn pool_report(&self) -> Option<PoolReport> {
         let report = self.pool_report.borrow().clone()?;
-        Some(PoolReport { histories: self.shortfalls.list(), ..report })
+        let holders = self.options.space_holders.list();
+        Some(PoolReport { histories: self.shortfalls.list(), holders, ..report })
     }
 
-    /// Mounts and grows the pool if that is due, and updates its report.
+    /// Mounts and resizes the pool if that is due, and updates its report.
     pub(crate) async fn check_pool(&self) {
         let pool = Arc::clone(&self.volume_pool);
         let found = match self.on_disk("check the pool", move |dir| inspect(dir, &pool)).await {
@@ -118,14 +141,14 @@ impl Runtime {
         Box::pin(async move {
             let pool = Arc::clone(&self.volume_pool);
             let work = move |dir: &Path| {
-                match pool.open() {
+                match pool.open().and_then(|()| pool.reserve(bytes)) {
                     // A new pool would hide the loss, and be in the way of the old one's return.
                     Err(swarm_pool::Error::Missing { .. }) if unavailable(dir)?.is_empty() => {
                         pool.create()?;
+                        pool.reserve(bytes)?;
                     }
-                    opened => opened?,
+                    reserved => reserved?,
                 }
-                pool.reserve(bytes)?;
                 let usage = pool.maintain()?;
                 Ok(usage.size.saturating_add(usage.room))
             };

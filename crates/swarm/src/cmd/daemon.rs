@@ -72,6 +72,10 @@ struct Settings {
     /// the pool is in the state directory]
     #[arg(long, value_name = "DIR")]
     pool_dir: Option<PathBuf>,
+    /// Least free space that programs in the pool see, if the disk can spare it [default: a fifth of
+    /// the pool, and at least 6g or a tenth of the disk]
+    #[arg(long, value_name = "BYTES")]
+    pool_free_space: Option<String>,
     /// Directory for the node's socket [default: /run/swarm]
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
@@ -290,6 +294,7 @@ impl Settings {
         Self {
             state_dir: self.state_dir.or(other.state_dir),
             pool_dir: self.pool_dir.or(other.pool_dir),
+            pool_free_space: self.pool_free_space.or(other.pool_free_space),
             run_dir: self.run_dir.or(other.run_dir),
             containerd: self.containerd.or(other.containerd),
             containerd_namespace: self.containerd_namespace.or(other.containerd_namespace),
@@ -355,6 +360,10 @@ impl Settings {
             labels: labels(self.labels.as_deref().unwrap_or_default())?,
             state_dir: self.state_dir.unwrap_or(default.state_dir),
             pool_dir: self.pool_dir,
+            pool_free_space: match &self.pool_free_space {
+                Some(text) => Some(grammar::bytes(text).context("--pool-free-space")?.try_into()?),
+                None => None,
+            },
             run_dir,
             containerd: self.containerd.unwrap_or(default.containerd),
             containerd_namespace: self.containerd_namespace.unwrap_or(default.containerd_namespace),

@@ -77,6 +77,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "cdi_spec_dirs"
         | "state_dir"
         | "pool_dir"
+        | "pool_free_space"
         | "run_dir" => "Host",
         "task_history_limit"
         | "rebalance"

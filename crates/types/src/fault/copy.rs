@@ -57,7 +57,7 @@ faults! {
         /// The pool has too little free space, and cannot grow. Both amounts are in bytes.
         PoolFull "pool_full" { needed: u64, free: u64 }
             => format!("the pool is full: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20),
-            "free space on its disk, or remove volumes from it";
+            "free space on its disk; if that is nearly full, `swarm doctor` names what holds it";
         /// The volume contains a btrfs subvolume, whose files a snapshot would omit.
         NestedSubvolume "nested_subvolume" { path: String }
             => format!("a snapshot would omit the nested subvolume {path:?}"),

@@ -19,6 +19,7 @@ pub mod pool;
 pub mod revision;
 pub mod secret;
 pub mod service;
+pub mod space;
 pub mod task;
 pub mod user;
 pub mod volume;

@@ -1,5 +1,6 @@
 //! The btrfs pool of a node, which holds the volumes that need snapshots.
 
+use super::space::SpaceHolder;
 use crate::fault::{CopyFault, OperationFault};
 use crate::{Timestamp, VolumeId};
 
@@ -20,6 +21,8 @@ pub struct PoolReport {
     pub unavailable: Vec<String>,
     /// The volumes whose history on this node is incomplete, sorted by id.
     pub histories: Vec<HistoryShortfall>,
+    /// What holds the space of its disk, largest first; empty while that has enough.
+    pub holders: Vec<SpaceHolder>,
 }
 
 /// Why a node has less history of a volume than its period asks for.

@@ -2,11 +2,12 @@
 
 use swarm_planner::{VolumeState, release_volume};
 use swarm_state::Removal;
-use swarm_types::NodeId;
 use swarm_types::fault::CopyFault;
 use swarm_types::object::pool::PoolReport;
+use swarm_types::object::space::{HolderKind, SpaceHolder};
 use swarm_types::object::volume_operation::OperationKind::{Backup, Failover, Restore};
-use swarm_types::problem::{Incident, Problem, Severity};
+use swarm_types::problem::{Incident, Problem, ProblemKind, Severity};
+use swarm_types::{NodeId, OperationId};
 
 use super::operations::{HOUR, assert_has};
 use super::{Rig, plain};
@@ -86,6 +87,40 @@ fn full_pool_is_the_one_cause_of_the_standby_copies_in_it() {
 
     assert_has(&rig.faults("pg"), "overdue");
     assert_has(&rig.root_fault().text, "cannot grow; this affects the standby copies of pg");
+}
+
+#[test]
+fn short_pool_names_what_holds_its_space_and_volumes_only_in_the_advice() {
+    let (mut rig, _) = Rig::with_standby();
+    let holder = |kind, volume: &str, gib: u64| SpaceHolder {
+        kind,
+        volume: volume.to_owned(),
+        snapshot: (kind == HolderKind::SetAside).then_some(OperationId::MIN),
+        bytes: gib << 30,
+    };
+    let holders = vec![holder(HolderKind::History, "pg", 9), holder(HolderKind::Other, "", 5)];
+    let mut pool = PoolReport { size: 20 << 30, holders, ..PoolReport::default() };
+    let disk_problem =
+        |rig: &Rig| rig.world.problems().into_iter().find(|it| it.kind == ProblemKind::Disk);
+    rig.set_pool(rig.nodes[0], pool.clone());
+    assert_eq!(disk_problem(&rig), None, "history gives way by itself");
+
+    pool.holders.push(holder(HolderKind::SetAside, "shop_data", 4));
+    for (is_full, severity) in [(false, Severity::Warning), (true, Severity::Fault)] {
+        rig.set_pool(rig.nodes[0], PoolReport { is_full, ..pool.clone() });
+
+        let problem = disk_problem(&rig).expect("an admin must act");
+        assert_eq!(problem.severity, severity);
+        assert_has(
+            &problem.text,
+            "holds 9GiB of history, 5GiB of images, logs and other files, 4GiB",
+        );
+        assert!(!problem.text.contains("shop_data"), "{}", problem.text);
+        assert_has(
+            &problem.advice,
+            "4GiB: if you no longer need it, run `swarm volume expire shop_data ",
+        );
+    }
 }
 
 #[test]

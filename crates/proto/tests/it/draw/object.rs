@@ -18,6 +18,7 @@ use swarm_types::object::page_session::PageSession;
 use swarm_types::object::pool::{HistoryShortfall, PoolReport};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::*;
+use swarm_types::object::space::{HolderKind, SpaceHolder};
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
@@ -179,7 +180,8 @@ fields! {
     StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
     StackRevision { deployment, number }
     SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished, joins_history }
-    PoolReport { size, used, room, is_full, fault, unavailable, histories }
+    PoolReport { size, used, room, is_full, fault, unavailable, histories, holders }
+    SpaceHolder { kind, volume, snapshot, bytes }
     HistoryShortfall { volume, name, fault, is_cut, oldest }
     LostWrites { node, since, until }
     MovedCopy { node, copy, moved_at }
@@ -196,6 +198,10 @@ fields! {
 }
 
 cases! {
+    HolderKind [
+        |_| HolderKind::Volume, |_| HolderKind::History, |_| HolderKind::SetAside,
+        |_| HolderKind::Spare, |_| HolderKind::Other,
+    ]
     NodeState [
         |_| NodeState::Unknown, |_| NodeState::Down, |_| NodeState::Ready,
         |_| NodeState::Disconnected,

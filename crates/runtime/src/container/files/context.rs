@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use tokio::io::AsyncRead;
 
 use super::{PADDING, Top, Unpacker, decompress, stream};
-use crate::free_space::FreeSpace;
 use crate::{Error, Runtime};
 
 impl Runtime {
@@ -24,7 +23,7 @@ impl Runtime {
         tar: &'a mut (dyn AsyncRead + Send + Unpin),
         dir: PathBuf,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        let disks = vec![FreeSpace::of(&dir, self.options.disk_reserve)];
+        let disks = vec![self.options.free_space(&dir)];
         let unpack = move |pieces| {
             fs::create_dir(&dir)?;
             let top = &Top(File::open(&dir)?.into());

@@ -161,7 +161,13 @@ impl Folder {
         let settings = self.settings()?;
         let period = settings.as_ref().map_or(FALLBACK_PERIOD, |it| it.period);
         let all = self.list()?;
-        for id in retention::expired(&all, period, now) {
+        let expired = match &settings {
+            Some(it) if it.is_active => {
+                retention::expired_while_active(&all, period, it.interval(), now)
+            }
+            _ => retention::expired(&all, period, now),
+        };
+        for id in expired {
             self.remove(id)?;
         }
         let usable = BTreeSet::from_iter(all.iter().map(|it| it.id));

@@ -5,20 +5,24 @@
 //!
 //! - [`folder`] and [`records`]: the files of one volume's history.
 //! - [`adding`]: the ways into the history, and back out into a copy.
-//! - [`retention`]: decides which snapshots go. [`upkeep`] deletes them.
+//! - [`retention`] and [`thinning`] decide which snapshots go, by age and for space. [`inventory`] measures
+//!   them, and [`upkeep`] deletes them.
 //! - [`shortfalls`]: what the managers learn about incomplete histories.
 
 mod adding;
 mod folder;
+mod inventory;
 mod records;
 mod retention;
 mod shortfalls;
 #[cfg(test)]
 mod tests;
+mod thinning;
 mod upkeep;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_types::history::HistorySnapshot;
@@ -28,6 +32,7 @@ use super::Held;
 use crate::{Error, Runtime};
 pub use adding::LastSnapshot;
 use folder::Folder;
+pub(super) use inventory::Family;
 pub use records::{HistorySettings, KeptSnapshot};
 pub(crate) use shortfalls::Shortfalls;
 
@@ -133,7 +138,8 @@ impl Runtime {
     }
 
     /// Permanently deletes one snapshot, or all, of the volumes that have had this name. Returns their
-    /// number. This works on a full pool and a full disk.
+    /// number. This works on a full pool and a full disk. A pool file that is now much too large
+    /// then shrinks, even if chunks must move.
     ///
     /// # Errors
     ///
@@ -150,7 +156,12 @@ impl Runtime {
                 let name = name.to_owned();
                 count += self.change_history(folder.volume, move |it| it.purge(&name, id)).await?;
             }
-            Ok(count)
+            let pool = Arc::clone(&self.volume_pool);
+            self.on_disk("shrink the pool", move |_| {
+                pool.request_shrink();
+                Ok(count)
+            })
+            .await
         })
     }
 

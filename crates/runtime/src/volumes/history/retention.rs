@@ -1,4 +1,4 @@
-//! Decides which snapshots a node keeps. Pure; lists of snapshots are sorted oldest first.
+//! Decides which snapshots a node keeps while it has the space. Pure; lists of snapshots are sorted oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,8 +17,6 @@ const STEPS: [(u64, u64); 4] =
     [(HOUR, 10 * MINUTE), (6 * HOUR, HOUR), (2 * DAY, 6 * HOUR), (14 * DAY, DAY)];
 /// Maximum number of a volume's snapshots with the same reason.
 pub(super) const MAX_PER_REASON: usize = 500;
-/// For this long, a release's restore point is the last one to give way: its migration may be what fills the pool.
-const FRESH_RELEASE: Duration = Duration::from_secs(HOUR);
 /// If the wall clock jumps ahead by more than this, expiry ignores it for [`JUMP_GRACE`].
 const MAX_JUMP: Duration = Duration::from_secs(10 * MINUTE);
 /// The time that an admin or NTP has to correct a clock, before it deletes the history.
@@ -46,6 +44,38 @@ impl ExpiryClock {
         }
         self.trusted
     }
+}
+
+/// As [`expired`], for a history that should get a periodic snapshot each `interval`. The time in which it
+/// gets none doesn't count as age, so that neither a failure nor its end erases the history.
+pub(super) fn expired_while_active(
+    all: &[HistorySnapshot],
+    period: Duration,
+    interval: Duration,
+    now: Timestamp,
+) -> BTreeSet<OperationId> {
+    let Some(newest) = all.last() else { return BTreeSet::new() };
+    // The volume is gone, even if the node has not heard that from the managers yet.
+    if newest.reason == Removed {
+        return expired(all, period, now);
+    }
+    let periodic = Vec::from_iter(all.iter().filter(|it| it.reason == Periodic));
+    let last_at = periodic.last().map_or(newest.taken_at, |it| it.taken_at);
+    let mut clock = now.min(last_at.after(interval));
+    let mut older = all;
+    let mut gone = BTreeSet::new();
+    for pair in periodic.windows(2).rev() {
+        let gap = pair[1].taken_at.since(pair[0].taken_at);
+        // Thinning by age leaves smaller gaps.
+        if gap > period / 4 {
+            let end = older.partition_point(|it| it.taken_at < pair[1].taken_at);
+            gone.extend(expired(&older[end..], period, clock));
+            older = &older[..end];
+            clock = clock.before(gap);
+        }
+    }
+    gone.extend(expired(older, period, clock));
+    gone
 }
 
 /// The snapshots of a volume that are older than the period, or are thinned.
@@ -128,45 +158,4 @@ pub(super) fn wanted(
 /// False for a state that exists nowhere else, because a restore or a removal has set it aside.
 pub(super) fn gives_way(snapshot: &HistorySnapshot) -> bool {
     matches!(snapshot.reason, Periodic | Release | Manual)
-}
-
-/// The snapshots of one volume that may be deleted for space.
-#[derive(Clone, Debug)]
-pub(super) struct Holding {
-    pub(super) snapshots: Vec<HistorySnapshot>,
-    /// The space that deleting all of them would free.
-    pub(super) bytes: u64,
-}
-
-/// The next snapshots to delete for space: the oldest eighth of the stack whose history holds the most.
-/// A stack that holds less than `min_bytes` keeps its history, because deleting it would not help.
-pub(super) fn to_cut<'a>(
-    holdings: impl IntoIterator<Item = &'a Holding>,
-    min_bytes: u64,
-) -> Vec<HistorySnapshot> {
-    let mut stacks = BTreeMap::<_, Vec<&Holding>>::new();
-    for holding in holdings {
-        let Some(newest) = holding.snapshots.last() else { continue };
-        let loose_volume = newest.stack.is_empty().then_some(newest.volume);
-        stacks.entry((&newest.stack, loose_volume)).or_default().push(holding);
-    }
-    let bytes =
-        |stack: &Vec<&Holding>| stack.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
-    let mut largest = stacks.into_values().max_by_key(bytes).unwrap_or_default();
-    if bytes(&largest) < min_bytes {
-        return Vec::new();
-    }
-    // A busy cache must not cost its stack's quiet database its history.
-    let most = largest.iter().map(|it| it.bytes).max().unwrap_or_default();
-    largest.retain(|it| it.bytes >= most / 8);
-    let mut all = Vec::from_iter(largest.iter().flat_map(|it| &it.snapshots));
-    all.sort_by_key(|it| it.taken_at);
-    let fresh_from = all.last().map(|it| it.taken_at.before(FRESH_RELEASE));
-    let is_fresh_release =
-        |it: &HistorySnapshot| it.reason == Release && Some(it.taken_at) >= fresh_from;
-    if !all.iter().all(|it| is_fresh_release(it)) {
-        all.retain(|it| !is_fresh_release(it));
-    }
-    let until = all.get(all.len() / 8).map(|it| it.taken_at);
-    all.into_iter().filter(|it| Some(it.taken_at) <= until).cloned().collect()
 }

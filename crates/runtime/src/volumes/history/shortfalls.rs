@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use swarm_types::fault::OperationFault;
+use swarm_types::history::HistorySnapshot;
+use swarm_types::history::SnapshotReason::Periodic;
 use swarm_types::object::pool::HistoryShortfall;
 use swarm_types::{Timestamp, VolumeId};
 
@@ -72,11 +74,12 @@ impl Runtime {
     }
 }
 
-/// How far back an active history reaches. A state that was set aside before a cut does not count.
+/// How far back an active history reaches. Of the snapshots before a cut, only the periodic ones count.
 pub(super) fn shortfall(folder: &Folder) -> Result<Option<HistoryShortfall>, Error> {
     let Some(settings) = folder.settings()?.filter(|it| it.is_active) else { return Ok(None) };
     let cut_at = folder.cut_at()?;
-    let oldest = folder.list()?.iter().map(|it| it.taken_at).find(|at| Some(*at) > cut_at);
+    let counts = |it: &HistorySnapshot| it.reason == Periodic || Some(it.taken_at) > cut_at;
+    let oldest = folder.list()?.into_iter().find(counts).map(|it| it.taken_at);
     Ok(Some(HistoryShortfall { is_cut: cut_at.is_some(), oldest, ..complete(&settings) }))
 }
 

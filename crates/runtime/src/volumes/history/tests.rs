@@ -1,21 +1,26 @@
 //! The rules of retention as tables, and the folder on a real pool.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use swarm_disk::Space;
+use swarm_pool::{Pressure, Usage};
 use swarm_types::fault::CopyFault;
 use swarm_types::history::SnapshotReason::{self, Manual, Periodic, Release, Removed, Replaced};
 use swarm_types::history::{HistorySnapshot, StackRevision};
+use swarm_types::object::space::HolderKind;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::{CopyId, DeploymentId, IdSource, Timestamp, VolumeId};
 
 use super::adding::{keep_copy, settings_of_copy};
 use super::folder::{Folder, HISTORY};
-use super::retention::{ExpiryClock, Holding, MAX_PER_REASON, admit, expired, to_cut, wanted};
+use super::inventory::Family;
+use super::retention::{ExpiryClock, MAX_PER_REASON, admit, expired, expired_while_active, wanted};
 use super::shortfalls::shortfall;
-use super::upkeep::holding;
+use super::thinning::{Holding, Keep, Owner, Share, expendable, passes, to_cut};
+use super::upkeep::victims;
 use super::{HistorySettings, Shortfalls};
 use crate::volumes::copies::write_mark;
 use crate::volumes::{NewVolume, links, pooled, store};
@@ -158,6 +163,89 @@ fn shortage_cuts_the_oldest_snapshots_of_the_stack_that_holds_the_space() {
 
         let cut = cut.iter().map(|it| format!("{}@{}", it.name, it.taken_at.0 / minute(1).0));
         assert_eq!(Vec::from_iter(cut).join(" "), expected);
+    }
+}
+
+/// A pool of 800 bytes on a disk of 1,000.
+fn usage(pressure: Pressure) -> Usage {
+    let disk = Space { free: 100, used: 900, inodes: None };
+    Usage {
+        size: 800,
+        used: 700,
+        room: 0,
+        margin: 80,
+        disk,
+        is_file: true,
+        is_full: false,
+        is_tight: true,
+        pressure,
+    }
+}
+
+#[test]
+fn growing_stack_gives_way_first_and_others_keep_their_hourly_snapshots() {
+    use Pressure::{Host, LiveData, Spare};
+    // Growth and history of each stack.
+    for (pressure, bank, hog, expected) in [
+        (Spare, [5, 300], [200, 20], "hog:Recent bank:Hourly"),
+        (Host, [5, 300], [200, 20], "hog:Recent bank:Hourly hog:Nothing"),
+        (LiveData, [5, 70], [6, 20], "hog:Recent bank:Hourly hog:Nothing"),
+        (Host, [5, 300], [6, 20], "bank:Recent hog:Hourly bank:Nothing"),
+        (Host, [5, 70], [6, 20], "bank:Hourly hog:Hourly"),
+        (Pressure::None, [0, 400], [200, 101], "bank:Recent hog:Hourly bank:Nothing"),
+        (Pressure::None, [0, 400], [200, 100], ""),
+    ] {
+        let share = |(stack, [growth, history]): (&str, [u64; 2])| {
+            (Owner::Stack(stack.into()), Share { growth, history })
+        };
+        let shares = BTreeMap::from([("bank", bank), ("hog", hog)].map(share));
+
+        let mut found = Vec::new();
+        for pass in passes(&usage(pressure), &shares) {
+            for Owner::Stack(name) | Owner::Volume(name) in &pass.owners {
+                found.push(format!("{name}:{:?}", pass.keep));
+            }
+        }
+
+        assert_eq!(found.join(" "), expected, "{pressure:?} {bank:?} {hog:?}");
+    }
+}
+
+#[test]
+fn each_pass_spares_its_snapshots_and_none_takes_a_state_that_was_set_aside() {
+    let mut all = Vec::from_iter((0..=200).step_by(20).map(|at| taken(Periodic, at)));
+    all.extend([taken(Release, 1), taken(Release, 2), taken(Replaced, 3), taken(Removed, 4)]);
+    all.sort_by_key(|it| it.taken_at);
+    for (keep, expected) in [
+        (Keep::Hourly, &[0, 2, 3, 4, 60, 120, 180, 200][..]),
+        (Keep::Recent, &[2, 3, 4, 120, 180, 200]),
+        (Keep::Nothing, &[3, 4]),
+    ] {
+        let going = expendable(&all, keep);
+
+        let kept = all.iter().filter(|it| !going.contains(&it.id)).map(|it| it.taken_at);
+        assert_eq!(Vec::from_iter(kept), Vec::from_iter(expected.iter().map(|it| minute(*it))));
+    }
+}
+
+#[test]
+fn time_without_periodic_snapshots_is_not_age_unless_the_volume_is_removed() {
+    let hourly = |from, to| (from..=to).step_by(60).map(|at| taken(Periodic, at));
+    let before = Vec::from_iter(hourly(0, 1380));
+    for (later, now, oldest) in [
+        (vec![], 9000, Some(0)),
+        (vec![taken(Release, 8000)], 9000, Some(0)),
+        (vec![taken(Removed, 1400)], 9000, None),
+        (Vec::from_iter(hourly(9000, 9000)), 9000, Some(0)),
+        (Vec::from_iter(hourly(9000, 9600)), 9600, Some(540)),
+        (Vec::from_iter(hourly(9000, 10_500)), 10_500, Some(9060)),
+    ] {
+        let all = [before.clone(), later].concat();
+
+        let gone = expired_while_active(&all, DAY, MINUTE, minute(now));
+
+        let kept = all.iter().find(|it| !gone.contains(&it.id));
+        assert_eq!(kept.map(|it| it.taken_at), oldest.map(minute), "at {now}");
     }
 }
 
@@ -310,7 +398,7 @@ fn cut_spares_replaced_states_is_reported_for_the_period_and_is_not_sent_again()
     rig.save(rewrite, Replaced, 1);
     let saved = [2, 3, 4].map(|at| rig.save(rewrite, Periodic, at));
 
-    let held = holding(folder).unwrap();
+    let held = Family::all(&folder.dir).unwrap()[0].holding(Keep::Nothing).unwrap();
     folder.cut(saved[0].id).unwrap();
 
     assert_eq!(held.snapshots, saved);
@@ -344,4 +432,59 @@ fn only_the_last_current_copy_is_kept_at_its_removal_and_a_failed_snapshot_leave
     keep_copy(dir, "pg", taken(Removed, 2)).unwrap_err();
     assert_eq!(rig.folder.list().unwrap().len(), 1);
     assert_eq!(rig.subvolumes(), 2);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nothing_expires_while_snapshots_fail() {
+    let rig = Rig::new();
+    let saved = [1, 2].map(|at| rig.save("date >row", Periodic, at));
+
+    rig.folder.thin(minute(9000)).unwrap();
+    assert_eq!(rig.folder.list().unwrap(), saved);
+
+    rig.folder.save_settings(&HistorySettings { is_active: false, ..settings() }).unwrap();
+    rig.folder.thin(minute(9000)).unwrap();
+    assert_eq!(rig.subvolumes(), 1);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn copy_that_grows_without_history_costs_another_stack_only_its_minutes() {
+    let rig = Rig::new();
+    let dir = &rig.folder.dir;
+    let rewrite = "head -c 8M /dev/urandom >table";
+    let saved = [0, 20, 40, 60, 80].map(|at| rig.save(rewrite, Periodic, at));
+    store::create(dir, &NewVolume { name: "hog".into(), ..NewVolume::default() }).unwrap();
+    pooled::replace_empty(dir, &dir.join("hog"), None).unwrap();
+    sh(dir, "fallocate -l 100M hog/_data/runaway; sync -f hog/_data/");
+    let usage = Usage { pressure: Pressure::LiveData, ..rig.pool.maintain().unwrap() };
+
+    while let Some(victim) = victims(dir, &usage).unwrap().pop() {
+        rig.folder.cut(victim.id).unwrap();
+    }
+
+    assert_eq!(rig.folder.list().unwrap(), [0, 3, 4].map(|it| saved[it].clone()));
+    assert_eq!(shortfall(&rig.folder).unwrap().unwrap().oldest, Some(minute(0)));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn holders_tell_live_data_from_history_and_from_what_was_set_aside() {
+    let rig = Rig::new();
+    rig.save("head -c 10M /dev/urandom >table; head -c 5M /dev/urandom >log", Periodic, 1);
+    let replaced = rig.save("rm log; head -c 40M /dev/urandom >runaway", Replaced, 2);
+    sh(&rig.files, "rm runaway; sync -f .");
+
+    let holders = Family::all(&rig.folder.dir).unwrap()[0].holders().unwrap();
+
+    let mib = |bytes: u64| (bytes + (1 << 19)) >> 20;
+    assert_eq!(
+        Vec::from_iter(holders.iter().map(|it| (it.kind, it.snapshot, mib(it.bytes)))),
+        [
+            (HolderKind::Volume, None, 10),
+            (HolderKind::SetAside, Some(replaced.id), 40),
+            (HolderKind::History, None, 5)
+        ]
+    );
 }

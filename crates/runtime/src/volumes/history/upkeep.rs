@@ -1,22 +1,24 @@
-//! Deletes the snapshots that have expired, and those whose space live data needs.
+//! Deletes the snapshots that have expired, and those whose space others need. Then shrinks the pool.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_pool::{Usage, held_bytes};
+use swarm_pool::{Pressure, Usage};
+use swarm_types::history::HistorySnapshot;
 use swarm_types::{Timestamp, VolumeId};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::READ;
 use super::folder::Folder;
-use super::retention::{self, ExpiryClock, Holding};
+use super::inventory::{self, Family};
+use super::retention::ExpiryClock;
 use super::shortfalls::shortfall;
-use crate::volumes::copies::read_mark;
-use crate::volumes::store;
+use super::thinning;
 use crate::{Error, Runtime};
 
 /// How often histories are checked for being due. Each one is thinned once per snapshot interval.
@@ -25,6 +27,10 @@ const THINNING_INTERVAL: Duration = Duration::from_secs(5);
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest pause after a shortage that history could not end.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(2);
+/// The shortest pause between two checks of the history's limit.
+const LIMIT_PAUSE: Duration = Duration::from_secs(10);
+/// Live data can keep the pool short for weeks, so a pause is this many times as long as the measuring.
+const PAUSE_FACTOR: u32 = 20;
 
 impl Runtime {
     pub(in crate::volumes) async fn keep_history_thinned(&self) -> Infallible {
@@ -62,71 +68,86 @@ impl Runtime {
         .await
     }
 
+    /// One task thins and moves chunks, because the pool's use appears too high during a move.
     pub(in crate::volumes) async fn keep_space_free(&self) -> Infallible {
         let mut reports = self.pool_report.subscribe();
+        let mut pause = None;
         loop {
             // `self` has the sender, so this returns only with a working pool.
             drop(reports.wait_for(|it| it.as_ref().is_some_and(|it| it.fault.is_none())).await);
-            let pause = self.free_space().await.unwrap_or_else(|error| {
+            if let Err(error) = self.free_space(&mut pause).await {
                 warn!(%error, "cannot free space in the pool; retrying");
-                SHORTAGE_PAUSE
-            });
-            sleep(pause).await;
+                sleep(SHORTAGE_PAUSE).await;
+            }
+            sleep(SPACE_INTERVAL).await;
         }
     }
 
-    /// Deletes snapshots while the pool is short of space and that helps. Returns the pause until the next call.
-    async fn free_space(&self) -> Result<Duration, Error> {
-        let mut holdings = BTreeMap::new();
-        while let Some(usage) = self.shortage().await? {
+    /// Deletes snapshots while that is needed and helps, and then moves one chunk if that is due.
+    async fn free_space(&self, pause: &mut Option<Pause>) -> Result<(), Error> {
+        let pool = Arc::clone(&self.volume_pool);
+        let mut usage = self.pool_usage().await?;
+        pause.take_if(|it| it.until <= Instant::now() || usage.pressure > it.pressure);
+        while pause.is_none() && may_need_thinning(&usage) {
             let started = Instant::now();
-            for folder in self.on_disk(READ, Folder::all).await? {
-                if let Entry::Vacant(unknown) = holdings.entry(folder.volume) {
-                    unknown.insert(self.on_disk(READ, move |_| holding(&folder)).await?);
-                }
-            }
-            let min_bytes = (usage.size / 100).min(64 << 20);
-            let victims = retention::to_cut(holdings.values(), min_bytes);
-            if victims.is_empty() {
-                // Live data can keep the pool short for weeks, so measuring must take little of the time.
-                return Ok(SHORTAGE_PAUSE.max(started.elapsed() * 20));
-            }
-            // The snapshots that were deleted before may have been enough.
-            let pool = Arc::clone(&self.volume_pool);
-            self.on_disk("free space in the pool", move |_| Ok(pool.await_freed_space()?)).await?;
-            if self.shortage().await?.is_none() {
+            let victims = self.on_disk(READ, move |dir| victims(dir, &usage)).await?;
+            let Some(first) = victims.first() else {
+                *pause = Some(Pause::after(started, usage.pressure));
                 break;
+            };
+            // What was deleted before may be enough, once btrfs has freed it.
+            let before = usage.pressure;
+            usage = self.usage_after_cleaning().await?;
+            if usage.pressure < before {
+                continue;
             }
+            warn!(volume = first.name, "space is short; deleting old snapshots");
             for victim in victims {
-                if holdings.remove(&victim.volume).is_some() {
-                    warn!(volume = victim.name, "the pool is nearly full; deleting old snapshots");
-                }
                 self.change_history(victim.volume, move |it| it.cut(victim.id)).await?;
             }
         }
-        Ok(SPACE_INTERVAL)
+        self.on_disk("shrink the pool", move |_| Ok(pool.move_chunk()?)).await.map(drop)
     }
 
-    async fn shortage(&self) -> Result<Option<Usage>, Error> {
+    async fn usage_after_cleaning(&self) -> Result<Usage, Error> {
         let pool = Arc::clone(&self.volume_pool);
-        let usage = self.on_disk("check the pool", move |_| Ok(pool.maintain()?)).await?;
-        Ok(usage.is_short.then_some(usage))
+        self.on_disk("free space in the pool", move |_| Ok(pool.await_freed_space()?)).await?;
+        self.pool_usage().await
+    }
+
+    async fn pool_usage(&self) -> Result<Usage, Error> {
+        let pool = Arc::clone(&self.volume_pool);
+        self.on_disk("check the pool", move |_| Ok(pool.usage()?)).await
     }
 }
 
-/// Measures what the snapshots hold beyond the volume's copies and the states that were set aside.
-pub(super) fn holding(folder: &Folder) -> Result<Holding, Error> {
-    let (going, staying): (Vec<_>, Vec<_>) =
-        folder.usable()?.into_iter().partition(|it| retention::gives_way(&it.about));
-    let mut staying = Vec::from_iter(staying.into_iter().map(|it| it.path));
-    for copy in store::list(&folder.dir)? {
-        let mark = read_mark(&folder.dir, &copy.name).map_err(Error::io(READ))?;
-        if copy.is_pooled && mark.is_some_and(|it| it.volume == folder.volume) {
-            staying.push(copy.mountpoint);
+/// The time after a measure that found nothing to delete. A higher pressure ends it.
+struct Pause {
+    until: Instant,
+    pressure: Pressure,
+}
+
+impl Pause {
+    fn after(started: Instant, pressure: Pressure) -> Self {
+        let shortest = if pressure == Pressure::None { LIMIT_PAUSE } else { SHORTAGE_PAUSE };
+        Self { until: Instant::now() + shortest.max(started.elapsed() * PAUSE_FACTOR), pressure }
+    }
+}
+
+fn may_need_thinning(usage: &Usage) -> bool {
+    usage.pressure != Pressure::None || usage.used > thinning::history_limit(usage)
+}
+
+/// The next snapshots to delete for space.
+pub(super) fn victims(dir: &Path, usage: &Usage) -> Result<Vec<HistorySnapshot>, Error> {
+    let families = Family::all(dir)?;
+    for pass in thinning::passes(usage, &inventory::shares(&families)?) {
+        let own = families.iter().filter(|it| pass.owners.contains(&it.owner()));
+        let holdings: Vec<_> = own.map(|it| it.holding(pass.keep)).collect::<Result<_, _>>()?;
+        let victims = thinning::to_cut(&holdings, pass.min_bytes);
+        if !victims.is_empty() {
+            return Ok(victims);
         }
     }
-    let (paths, snapshots): (Vec<_>, Vec<_>) =
-        going.into_iter().map(|it| (it.path, it.about)).unzip();
-    let bytes = if paths.is_empty() { 0 } else { held_bytes(&paths, &staying)? };
-    Ok(Holding { snapshots, bytes })
+    Ok(Vec::new())
 }

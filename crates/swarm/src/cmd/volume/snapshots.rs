@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::io;
 
 use anyhow::{Context, ensure};
-use swarm_client::timeline::{Backups, RestoreError, SavedState, Subject, Target, Timeline};
+use swarm_client::timeline::{
+    Backups, RestoreError, SavedState, Subject, Target, Timeline, space_warnings,
+};
 use swarm_client::{Client, ClusterVolume, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::short_id;
@@ -134,6 +136,8 @@ pub(super) async fn restore(
         // A later restore would get another id.
         let id = if prompt::can_confirm(args.yes) { plan.id.as_str() } else { "ID" };
         print_plan(&wanted, id, &volumes, &source, out)?;
+        let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name()));
+        out.warn_once(&space_warnings(&cluster.nodes, node, &names, short_id(id)));
     } else {
         out.note(format_args!("restoring volume {name} to {source}"));
     }

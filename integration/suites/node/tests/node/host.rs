@@ -129,7 +129,7 @@ fn a_purge_leaves_only_named_volumes_and_spares_a_running_daemon() {
 fn purge_unmounts_the_pool_and_keeps_it_unless_it_is_empty() {
     let node = Node::start();
     assert!(node.stop_daemon().success());
-    let pool = Pool::new(&node.dir().join("state/volumes"), None, 0);
+    let pool = Pool::new(&node.dir().join("state/volumes"), None, 0).with_free_space(Some(0));
     let data = pool.root().join("key/data");
     pool.create().unwrap();
     subvolume::create(&data).unwrap();

@@ -1,0 +1,82 @@
+//! Adds what holds a node's space to the problems about its disk and its pool.
+
+use swarm_state::Snapshot;
+use swarm_types::Node;
+use swarm_types::object::space::{self, HolderKind, SpaceHolder};
+use swarm_types::problem::Problem;
+use swarm_types::text::binary_size;
+use swarm_types::volume_names::original;
+
+/// How many of the largest holders the advice names.
+const MAX_ADVISED: usize = 3;
+/// A state that was set aside is a problem of its own from this fraction of the pool on.
+const NOTABLE: u64 = 20;
+
+/// Only nodes with a pool report them, and only while space is short.
+fn holders(node: &Node) -> &[SpaceHolder] {
+    node.pool.as_ref().map_or(&[], |it| &it.holders)
+}
+
+/// True if space is short, and much of it is held by a state that no thinning will free.
+pub(super) fn has_large_set_aside(view: &Snapshot, node: &Node) -> bool {
+    let size = node.pool.as_ref().map_or(0, |it| it.size);
+    holders(node).iter().any(|it| is_set_aside(view, node, it) && it.bytes >= size / NOTABLE)
+}
+
+/// Only the advice names volumes, because all users see the text of a node's problem.
+pub(super) fn explain(view: &Snapshot, node: &Node, problem: Problem) -> Problem {
+    let all = holders(node);
+    let Some(summary) = space::summary(all) else { return problem };
+    let largest_set_aside = all.iter().find(|it| is_set_aside(view, node, it));
+    let others = all.iter().filter(|it| Some(*it) != largest_set_aside);
+    let advised = largest_set_aside.into_iter().chain(others);
+    let advised = advised.filter_map(|it| advice(view, node, it)).take(MAX_ADVISED);
+    let advice = Vec::from_iter(advised).join("; ");
+    Problem {
+        text: format!("{}; the disk holds {summary}", problem.text),
+        advice: if advice.is_empty() { problem.advice } else { advice },
+        ..problem
+    }
+}
+
+fn is_set_aside(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> bool {
+    holder.kind == HolderKind::SetAside || is_old_copy(view, node, holder)
+}
+
+/// Without history, a restore or a failover leaves the former state as a copy.
+fn is_old_copy(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> bool {
+    if holder.kind != HolderKind::Volume {
+        return false;
+    }
+    let name = holder.volume.as_str();
+    let volume = view.volume_by_name(original(name).unwrap_or(name));
+    let Some((volume, copy)) = volume.zip(node.volume(name)) else { return false };
+    !volume.is_current_copy(node.id, name, copy.mark) && volume.old_copy(name, copy.mark).is_some()
+}
+
+fn advice(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> Option<String> {
+    let size = binary_size(holder.bytes);
+    let volume = &holder.volume;
+    Some(match holder.kind {
+        HolderKind::SetAside => holder.expiry_advice()?,
+        HolderKind::Volume if is_old_copy(view, node, holder) => format!(
+            "the old copy {volume} holds {size}: if you no longer need it, run `swarm volume rm \
+             --node {} {volume}`",
+            node.reference(view.namesakes(node))
+        ),
+        HolderKind::Volume => {
+            format!("volume {volume} holds {size}: delete files in it, or move it")
+        }
+        HolderKind::History => {
+            format!("the history of volume {volume} holds {size}: shorten its period")
+        }
+        HolderKind::Other if !volume.is_empty() => {
+            format!("volume {volume} has too many files to measure, and holds up to {size}")
+        }
+        HolderKind::Other => {
+            format!("images, logs and other files hold {size}: try `swarm image prune --all` on it")
+        }
+        // The pool returns what it can by itself.
+        HolderKind::Spare => return None,
+    })
+}

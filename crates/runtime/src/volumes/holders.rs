@@ -1,0 +1,175 @@
+//! Finds out what holds the space of the volumes' disk while that is short, for the messages about it.
+
+use std::cmp::Reverse;
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use swarm_disk::Space;
+use swarm_pool::{Pool, Usage, host_share};
+use swarm_types::object::space::{self, HolderKind, MAX_HOLDERS, SpaceHolder};
+use tracing::warn;
+
+use super::history::Family;
+use super::{VolumeSize, size, store};
+use crate::{Error, Runtime};
+
+const ACTION: &str = "find what holds the disk's space";
+/// The shortest pause between two surveys.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// A disk can stay short for weeks, so the pause is at least this many times as long as a survey.
+const PAUSE_FACTOR: u32 = 20;
+/// The longest time for measuring one plain volume. It then counts among the other files, which get its name.
+const WALK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A holder is reported from this fraction of the disk's use on. A reported size follows once it is off by
+/// that much, because each report is a write of the managers.
+const REPORT_STEPS: u64 = 50;
+
+/// The result of the latest survey, which all clones share.
+#[derive(Clone, Debug, Default)]
+pub struct SpaceHolders(Arc<Mutex<Survey>>);
+
+#[derive(Debug, Default)]
+struct Survey {
+    /// The number of the disk's device; `None` for the pool's own disk.
+    device: Option<u64>,
+    /// Largest first; none while the disk has enough space.
+    holders: Vec<SpaceHolder>,
+    /// A smaller change is not reported.
+    step: u64,
+}
+
+impl SpaceHolders {
+    pub(super) fn list(&self) -> Vec<SpaceHolder> {
+        self.lock().holders.clone()
+    }
+
+    /// As [`space::summary`], if the survey was of the disk with `dir`.
+    pub(crate) fn summary(&self, dir: &Path) -> Option<String> {
+        let device = dir.metadata().ok()?.dev();
+        let survey = self.lock();
+        if survey.device == Some(device) { space::summary(&survey.holders) } else { None }
+    }
+
+    /// Returns `false` if the new survey is too close to the known one to replace it.
+    fn update(&self, mut new: Survey) -> bool {
+        let mut known = self.lock();
+        let is_known = |holder: &SpaceHolder| known.holders.iter().any(|it| is_same(it, holder));
+        // A holder near the threshold must not come and go.
+        new.holders.retain(|it| it.bytes > if is_known(it) { new.step / 2 } else { new.step });
+        new.holders.sort_by_key(|it| Reverse(it.bytes));
+        new.holders.truncate(MAX_HOLDERS);
+        let is_close = |holder: &SpaceHolder| {
+            let mut old = known.holders.iter();
+            old.any(|it| is_same(it, holder) && it.bytes.abs_diff(holder.bytes) <= new.step)
+        };
+        if new.holders.len() == known.holders.len() && new.holders.iter().all(is_close) {
+            return false;
+        }
+        *known = new;
+        true
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Survey> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_same(one: &SpaceHolder, other: &SpaceHolder) -> bool {
+    one.kind == other.kind && one.volume == other.volume && one.snapshot == other.snapshot
+}
+
+impl Runtime {
+    pub(super) async fn keep_holders_known(&self) -> Infallible {
+        loop {
+            let started = Instant::now();
+            let pool = Arc::clone(&self.volume_pool);
+            let reserve = self.options.disk_reserve;
+            match self.on_disk(ACTION, move |dir| survey(dir, &pool, reserve)).await {
+                Ok(found) => {
+                    if self.options.space_holders.update(found) {
+                        self.volume_changes.send_replace(());
+                    }
+                }
+                Err(error) => warn!(%error, "cannot {ACTION}; retrying"),
+            }
+            tokio::time::sleep(INTERVAL.max(started.elapsed() * PAUSE_FACTOR)).await;
+        }
+    }
+}
+
+fn survey(dir: &Path, pool: &Pool, reserve: u64) -> Result<Survey, Error> {
+    // The pool's report has its faults, and a node without volumes has no folder for them.
+    let usage = pool.usage().ok();
+    let Ok(Some(disk)) = Space::of(dir) else { return Ok(Survey::default()) };
+    let is_short = usage.map_or(disk.free < host_share(disk, reserve), |it| it.is_tight);
+    if !is_short {
+        return Ok(Survey::default());
+    }
+    let mut holders = Vec::new();
+    for family in Family::all(dir)? {
+        holders.extend(family.holders()?);
+    }
+    if let Some(usage) = usage.filter(|it| is_on_other_disk(it, disk)) {
+        return Ok(Survey { device: None, holders, step: usage.used / REPORT_STEPS });
+    }
+    let unnamed = |kind, bytes| SpaceHolder { kind, volume: String::new(), snapshot: None, bytes };
+    let mut named: u64 = holders.iter().map(|it| it.bytes).sum();
+    if let Some(usage) = usage.filter(|it| it.is_file) {
+        holders.push(unnamed(HolderKind::Spare, usage.size.saturating_sub(usage.used)));
+        named = usage.size;
+    }
+    let mut unmeasured = String::new();
+    for volume in store::list(dir)?.into_iter().filter(|it| !it.is_pooled && it.options.is_empty())
+    {
+        let size = size::measure(&volume.mountpoint, Instant::now() + WALK_TIMEOUT);
+        let Some(VolumeSize { disk: bytes, .. }) = size else {
+            unmeasured = volume.name;
+            continue;
+        };
+        holders.push(SpaceHolder { volume: volume.name, ..unnamed(HolderKind::Volume, bytes) });
+        named += bytes;
+    }
+    let rest = unnamed(HolderKind::Other, disk.used.saturating_sub(named));
+    holders.push(SpaceHolder { volume: unmeasured, ..rest });
+    let device = dir.metadata().map_err(Error::io(ACTION))?.dev();
+    Ok(Survey { device: Some(device), holders, step: disk.used / REPORT_STEPS })
+}
+
+/// Each subvolume has a device number of its own, so only the size tells btrfs disks apart.
+fn is_on_other_disk(pool: &Usage, disk: Space) -> bool {
+    !pool.is_file && pool.disk.size().abs_diff(disk.size()) > disk.size() / 20
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn survey(sizes: &[u64]) -> Survey {
+        let holder = |(number, &bytes)| SpaceHolder {
+            kind: HolderKind::Volume,
+            volume: format!("v{number}"),
+            snapshot: None,
+            bytes,
+        };
+        Survey { device: None, holders: sizes.iter().enumerate().map(holder).collect(), step: 10 }
+    }
+
+    #[test]
+    fn only_notable_changes_are_reported() {
+        let holders = SpaceHolders::default();
+        for (sizes, is_reported, listed) in [
+            (&[100, 9][..], true, &[100][..]),
+            (&[110, 10], false, &[100]),
+            (&[110, 11], true, &[110, 11]),
+            (&[110, 6], false, &[110, 11]),
+            (&[110, 200], true, &[200, 110]),
+            (&[], true, &[]),
+        ] {
+            assert_eq!(holders.update(survey(sizes)), is_reported, "{sizes:?}");
+            assert_eq!(Vec::from_iter(holders.list().iter().map(|it| it.bytes)), listed);
+        }
+    }
+}
