@@ -58,6 +58,13 @@ impl Pool {
         nix::sys::statvfs::statvfs(&self.root()).map_or(0, |it| it.blocks() * it.fragment_size())
     }
 
+    /// The free bytes on the disk below it.
+    #[must_use]
+    pub fn disk_free(&self) -> u64 {
+        let space = nix::sys::statvfs::statvfs(&self.volume_dir);
+        space.map_or(0, |it| it.blocks_available() * it.fragment_size())
+    }
+
     /// Whether a local volume is stored in the pool.
     #[must_use]
     pub fn contains(&self, volume: &str) -> bool {
@@ -126,6 +133,12 @@ impl Pool {
             "{volume} has no small pool"
         );
         Filler::take_all(self.volume_dir.join(volume).join("_data/filler"))
+    }
+
+    /// How many chunks the node has begun to move, in order to shrink the file.
+    #[must_use]
+    pub fn moved_chunks(&self) -> usize {
+        fs::read_to_string(&self.log).unwrap_or_default().matches("moving a chunk").count()
     }
 
     /// The snapshots that the node has sent, oldest first.

@@ -8,6 +8,7 @@ mod cut;
 mod ledger;
 mod operation;
 mod rig;
+mod shrink;
 mod steps;
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ const MIB: u64 = 1 << 20;
 
 impl Rig {
     /// The id of a snapshot on that node whose file `row` has that content.
-    fn snapshot_with_row(&self, node: &str, row: &str) -> Option<String> {
+    pub(super) fn snapshot_with_row(&self, node: &str, row: &str) -> Option<String> {
         let mut all = self.pool(node).history().into_iter();
         let has_row =
             |files: &Path| fs::read_to_string(files.join("row")).is_ok_and(|it| it == row);
@@ -55,7 +55,7 @@ impl Rig {
     }
 }
 
-fn write_random(path: &Path, bytes: u64) {
+pub(super) fn write_random(path: &Path, bytes: u64) {
     let mut file = File::create(path).unwrap();
     io::copy(&mut File::open("/dev/urandom").unwrap().take(bytes), &mut file).unwrap();
     file.sync_all().unwrap();
@@ -165,7 +165,7 @@ fn volume_that_returns_to_a_node_shares_its_blocks_with_the_history_there() {
 }
 
 /// Deploys a stack with the volume `STACK_data` on w1.
-fn deploy(rig: &Rig, stack: &str, period: &str) {
+pub(super) fn deploy(rig: &Rig, stack: &str, period: &str) {
     let file = format!(
         "{{services: {{app: {{image: 'db:1', volumes: ['data:/data'], deploy: {{\
          update_config: {{monitor: 100ms}}, placement: {{constraints: [node.hostname==w1]}}}}}}}}, \

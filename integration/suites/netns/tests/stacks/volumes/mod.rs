@@ -11,6 +11,7 @@ mod placement;
 mod pool_faults;
 mod restarts;
 mod restore_points;
+mod space;
 mod standby;
 mod undo;
 

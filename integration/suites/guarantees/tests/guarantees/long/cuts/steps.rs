@@ -19,12 +19,19 @@ use super::operation::Operation;
 use super::rig::{Rig, WORKERS};
 
 /// A step may have to wait for the retry of an operation that has failed.
-const STEP: Wait = Wait::at_most(Duration::from_secs(150)).every(Duration::from_millis(1));
+pub(super) const STEP: Wait =
+    Wait::at_most(Duration::from_secs(150)).every(Duration::from_millis(1));
 
 impl Rig<'_> {
     /// Hits a worker as soon as a step is reached, and restarts it.
     #[track_caller]
-    fn cut_when(&self, step: &str, fault: Fault, worker: usize, is_reached: impl FnMut() -> bool) {
+    pub(super) fn cut_when(
+        &self,
+        step: &str,
+        fault: Fault,
+        worker: usize,
+        is_reached: impl FnMut() -> bool,
+    ) {
         let node = WORKERS[worker].0;
         let pid = self.cluster.status(node)["Pid"].as_i64().unwrap();
         let start = Instant::now();
@@ -44,7 +51,7 @@ impl Rig<'_> {
 }
 
 /// Becomes true when a count rises.
-fn rises(count: impl Fn() -> usize) -> impl FnMut() -> bool {
+pub(super) fn rises(count: impl Fn() -> usize) -> impl FnMut() -> bool {
     let mut lowest = usize::MAX;
     move || {
         let now = count();
@@ -183,7 +190,7 @@ fn round_survives_a_power_cut_at_each_step() {
 }
 
 /// The size of the pool's loop device, in sectors.
-fn device_size(pool: &Pool) -> u64 {
+pub(super) fn device_size(pool: &Pool) -> u64 {
     let file = pool.file().canonicalize().unwrap();
     let mut devices = fs::read_dir("/sys/block").unwrap().flatten().map(|it| it.path());
     let device = devices.find(|it| {
