@@ -66,7 +66,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 34] = [
+const BENCHES: [Bench; 35] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -81,6 +81,7 @@ const BENCHES: [Bench; 34] = [
     Bench { name: "conntrack", run: conntrack::run },
     Bench { name: "volumes", run: volumes::run },
     Bench { name: "standby", run: standby::run },
+    Bench { name: "shrink", run: standby::shrink::run },
     Bench { name: "undo", run: undo::run },
     Bench { name: "image-guard", run: image_guard::run },
     Bench { name: "images", run: images::run },

@@ -4,6 +4,7 @@
 //! round each second, which fragments its files.
 
 mod rig;
+pub(crate) mod shrink;
 
 use std::collections::BTreeSet;
 use std::thread;
