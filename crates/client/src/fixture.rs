@@ -42,6 +42,7 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         is_move: false,
         needs_folders: false,
         data_hostname: String::new(),
+        has_deployer: false,
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

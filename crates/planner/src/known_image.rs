@@ -40,10 +40,9 @@ pub(crate) fn may_declare(
             .any(|task| task.image_metadata().is_some_and(|image| lists(image, path)))
 }
 
-/// Whether one of these mount targets is a `VOLUME` of the image, or is inside one. Databases declare their
-/// data that way, and applications rarely declare their uploads.
+/// Whether one of these mount targets is a [data path](ImageMetadata::is_data_path) of the image.
 pub(crate) fn has_data_path(image: &ImageMetadata, targets: &BTreeSet<String>) -> bool {
-    targets.iter().any(|target| image.volumes.iter().any(|it| Path::new(target).starts_with(it)))
+    targets.iter().any(|it| image.is_data_path(it))
 }
 
 /// Whether the update to an image that nobody has read is paused. No plan has checked its data path yet.

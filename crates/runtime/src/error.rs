@@ -150,6 +150,14 @@ pub enum Error {
         /// One of the containers that use it.
         container: String,
     },
+    /// A container that is giving up a volume or host path still writes to it. Start again later.
+    #[error("container {container} still writes to {storage}")]
+    StorageInUse {
+        /// The human-readable name of that container.
+        container: String,
+        /// Such as `volume shop_pg` or `/srv/pg`.
+        storage: String,
+    },
     /// A volume cannot be created, mounted or filled as requested.
     #[error("volume {name}: {why}")]
     BadVolume {

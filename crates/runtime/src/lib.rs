@@ -74,8 +74,9 @@ pub use cdi::CdiDevices;
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
     ContainerState, DeniedMount, DeniedSource, Device, DeviceValue, Exit, File, FileArchive,
-    FileChange, FileStat, HiddenFiles, Log, Mount, Network, Privileges, Propagation, Resources,
-    SeLinuxContext, Seccomp, SharedNetwork, Status, TmpfsOptions, Ulimit, Unpacking,
+    FileChange, FileStat, GivesUp, HiddenFiles, IpcPeer, Log, Mount, Network, Privileges,
+    Propagation, Resources, SeLinuxContext, Seccomp, SharedNetwork, Status, TmpfsOptions, Ulimit,
+    Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use events::{Event, Events};

@@ -32,7 +32,8 @@ pub struct Options {
     /// Path of the program [`crate::LOG_WRITER`], which is started for each container.
     pub log_writer: PathBuf,
     /// Directory for the FIFOs of further commands in containers: `<exec_dir>/<id>/<exec id>`.
-    /// The directory `shm` beside it has the `/dev/shm` of containers that others may join.
+    /// The directory `shm` beside it has the `/dev/shm` of containers that others may join, and `writers`
+    /// has the storage and the IPC namespace of each container that writes data.
     /// Created on first use.
     pub exec_dir: PathBuf,
     /// Named volumes: `<volume_dir>/<name>/_data`; made on first use.

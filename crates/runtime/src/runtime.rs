@@ -41,6 +41,10 @@ pub struct Runtime {
     pub(crate) lives: Arc<Locks<()>>,
     /// Locks that only starts hold, by id. A copy of files can hold one of `lives` for any time.
     pub(crate) starting: Arc<Locks<()>>,
+    /// Locks that stops share, by id.
+    pub(crate) stopping: Arc<Locks<()>>,
+    /// The storage to which each container writes.
+    pub(crate) claims: Arc<tokio::sync::Mutex<crate::container::Claims>>,
     pub(crate) images: Shared,
     pub(crate) clients: Clients,
     /// Locks for changing a volume or creating a container with it, by name.
@@ -105,6 +109,8 @@ impl Runtime {
                 started: broadcast::Sender::new(STARTS_BACKLOG),
                 lives: Arc::default(),
                 starting: Arc::default(),
+                stopping: Arc::default(),
+                claims: Arc::default(),
                 images,
                 clients: Clients::default(),
                 volumes: Arc::default(),

@@ -5,6 +5,7 @@
 //! an image that the manager could not read.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::Task;
@@ -57,6 +58,13 @@ impl ImageMetadata {
         let ports = BTreeSet::from_iter(self.ports).into_iter().take(MAX_PORTS).collect();
         let start_period = self.start_period.min(MAX_START_PERIOD);
         Self { volumes: volumes.collect(), ports, start_period, ..self }
+    }
+
+    /// Whether a mount target is a `VOLUME` of the image, or is inside one. Databases declare their data that
+    /// way, and applications rarely declare their uploads.
+    #[must_use]
+    pub fn is_data_path(&self, target: &str) -> bool {
+        self.volumes.iter().any(|it| Path::new(target).starts_with(it))
     }
 
     /// The `VOLUME` paths for which a container gets anonymous volumes. As in Docker, only a mount, a

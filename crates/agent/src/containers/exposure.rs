@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use swarm_proto::field;
-use swarm_proto::v1::{ContainerSettings, HostOptions};
+use swarm_proto::v1::ContainerSettings;
 use swarm_types::TaskId;
-use swarm_types::cdi::NVIDIA_RUNTIME;
 use swarm_types::host_access::{Exposure, host_access};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::task::TaskSpec;
 
 use super::Containers;
-use crate::executor::config::HOST;
+use crate::executor::host_options;
 
 /// Fails with the reason if a container must not run, because a deployer would get its host access.
 pub type HostAccessCheck =
@@ -104,27 +103,14 @@ fn volumes(container: &ContainerSettings) -> Vec<String> {
 
 /// Published ports do not count: a plain container has no other mode than `host`.
 fn settings(container: &ContainerSettings) -> Vec<String> {
-    #[rustfmt::skip]
-    let HostOptions {
-        uts, cgroupns, runtime, masked_paths, read_only_paths, device_rules, annotations,
-        cgroup: _, pid_of: _, ipc_of: _, linked_ids: _, inherited_volumes: _,
-    } = container.options.clone().unwrap_or_default();
-    let options = [
-        ("uts host", uts == HOST),
-        ("cgroup host", cgroupns == HOST),
-        ("runtime nvidia", runtime == NVIDIA_RUNTIME),
-        ("security_opt systempaths", masked_paths.is_some() || read_only_paths.is_some()),
-        ("device_cgroup_rules", !device_rules.is_empty()),
-        // Runtimes and their hooks take settings from annotations.
-        ("annotations", !annotations.is_empty()),
-    ];
-    let options = options.into_iter().filter(|(_, is_set)| *is_set).map(|(it, _)| it.to_owned());
+    let options = container.options.iter().flat_map(host_options::host_access);
     let of_spec = spec(container).map(|it| host_access(&it)).unwrap_or_default();
     of_spec.into_iter().map(|it| it.setting).chain(options).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use swarm_proto::v1::HostOptions;
     use swarm_types::spec::container::ContainerSpec;
     use swarm_types::spec::mount::Mount;
     use swarm_types::spec::task::TaskRuntime;

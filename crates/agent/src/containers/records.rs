@@ -64,6 +64,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         is_move: false,
         needs_folders: false,
         data_hostname: String::new(),
+        has_deployer: false,
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

@@ -17,7 +17,7 @@ use swarm_types::unsupported::UNSUPPORTED;
 use swarm_types::{Role, Task, log, oom_score};
 
 use super::template::{NodeFacts, Placeholders};
-use super::{ExecError, mounts};
+use super::{ExecError, mounts, writers};
 
 /// Label with the grace period in milliseconds. It is needed to stop a container whose task is
 /// unknown.
@@ -115,6 +115,8 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         host_pid: spec.pid == HOST,
         host_ipc: spec.ipc == HOST,
         shareable_ipc: spec.ipc == SHAREABLE,
+        ipc_peer: writers::ipc_peer(task, spec),
+        shared_targets: writers::shared_targets(task, spec),
         init: spec.init.unwrap_or(false),
         tty: spec.tty,
         open_stdin: spec.open_stdin,

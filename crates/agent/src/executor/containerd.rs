@@ -41,6 +41,9 @@ use crate::standalone::Standalone;
 use crate::task::health::{Check, Probed, TIMED_OUT};
 use crate::volumes::NodeVolumes;
 
+/// How long one attempt to start waits for another container. The runner then reports the reason and retries.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Runs tasks on containerd.
 pub(crate) struct Containerd {
     pub(crate) runtime: Runtime,
@@ -194,10 +197,7 @@ impl Containerd {
 
     /// Starts a container that is connected, unless it runs. Returns 0 if its process has ended.
     pub(crate) async fn start_process(&self, task: TaskId) -> Result<Pid, ExecError> {
-        match self.runtime.start(task.as_str()).await {
-            Err(Error::AlreadyRan { .. }) => Ok(0),
-            started => started.map_err(|error| read(START, error)),
-        }
+        started(self.runtime.start(task.as_str()).await)
     }
 
     async fn make(&self, task: &Task) -> Result<Prepared, ExecError> {
@@ -246,7 +246,7 @@ impl Containerd {
         let image = self.runtime.image_config_of(task.id.as_str()).await;
         let image = image.map_err(|error| read("prepare", error))?;
         if let Some(volumes) = self.volumes.as_ref().filter(|_| spec.attached) {
-            volumes.refuse_second_server(&self.node, task, &image).await?;
+            volumes.refuse_second_server(task, &image).await?;
         }
         let image = image.metadata();
         // The proxy could not reach this task. It must not replace a task that serves.
@@ -333,16 +333,20 @@ impl Executor for Containerd {
             return Ok(0);
         }
         self.watch_primary(task).await?;
+        let gives_up =
+            |other: &str| self.volumes.as_ref().is_some_and(|it| it.gives_up(other, task));
         if let Some(volumes) = &self.volumes {
-            let config = config::container(task, &self.node)?;
-            volumes.await_removed_writers(&self.node, task).await?;
-            volumes.before_start(task, &config, self.others.as_ref()).await?;
+            // The checks of the volumes must see the last write of the previous container.
+            let free =
+                self.runtime.await_storage(task.id.as_str(), &gives_up, WRITER_TIMEOUT).await;
+            free.map_err(|error| read(START, error))?;
+            volumes.before_start(task).await?;
         }
         if config::has_fixed_ports(task) {
             self.attach(task).await?;
         }
         self.note_empty_folders(task).await;
-        self.start_process(task.id).await
+        started(self.runtime.start_after(task.id.as_str(), &gives_up).await)
     }
 
     async fn client_arrived(&self, task: TaskId) {
@@ -506,6 +510,14 @@ impl Executor for Containerd {
             }
         }
         Ok(found)
+    }
+}
+
+/// The result of a start; 0 if the process has already ended.
+fn started(result: Result<Pid, Error>) -> Result<Pid, ExecError> {
+    match result {
+        Err(Error::AlreadyRan { .. }) => Ok(0),
+        started => started.map_err(|error| read(START, error)),
     }
 }
 

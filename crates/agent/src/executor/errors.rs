@@ -12,6 +12,9 @@ pub(crate) fn read(verb: &'static str, error: Error) -> ExecError {
         Error::BindSourceMissing(path) => {
             ExecError::Refused(TaskFault::BindSourceMissing { path: path.display().to_string() })
         }
+        Error::StorageInUse { container, storage } => {
+            ExecError::Waits(TaskFault::AwaitsWriter { container, data: storage })
+        }
         error => ExecError::Failed { verb, source: Box::new(error) },
     }
 }

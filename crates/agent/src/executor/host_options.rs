@@ -21,6 +21,11 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &Contain
     // The spec has the image's command already, so the runtime must not add an entry point.
     config.command.append(&mut config.args);
     config.cgroup = cgroup(task.spec(), request);
+    if let Some(peer) = &mut config.ipc_peer {
+        // A container has the host access of those that it joins.
+        let joins = !options.pid_of.is_empty() || !request.network_of.is_empty();
+        peer.has_host_access |= joins || !host_access(&options).is_empty();
+    }
     if options.uts == HOST {
         config.hostname = None;
         config.sysctls.remove("kernel.domainname");
@@ -39,6 +44,25 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &Contain
     config.required_volumes = options.inherited_volumes;
     config.device_rules = options.device_rules;
     config.annotations = options.annotations;
+}
+
+/// The options that give a container host access, by their names in a compose file.
+pub(crate) fn host_access(options: &v1::HostOptions) -> Vec<String> {
+    #[rustfmt::skip]
+    let v1::HostOptions {
+        uts, cgroupns, runtime, masked_paths, read_only_paths, device_rules, annotations,
+        cgroup: _, pid_of: _, ipc_of: _, linked_ids: _, inherited_volumes: _,
+    } = options;
+    let options = [
+        ("uts host", uts == HOST),
+        ("cgroup host", cgroupns == HOST),
+        ("runtime nvidia", runtime == NVIDIA_RUNTIME),
+        ("security_opt systempaths", masked_paths.is_some() || read_only_paths.is_some()),
+        ("device_cgroup_rules", !device_rules.is_empty()),
+        // Runtimes and their hooks take settings from annotations.
+        ("annotations", !annotations.is_empty()),
+    ];
+    options.into_iter().filter(|(_, is_set)| *is_set).map(|(it, _)| it.to_owned()).collect()
 }
 
 /// The settings of a container's cgroup, as the runtime wants them.

@@ -21,6 +21,7 @@ mod sidecar;
 mod stop_order;
 pub(crate) mod system_paths;
 pub(crate) mod template;
+mod writers;
 
 use std::error::Error;
 use std::fmt;

@@ -46,6 +46,7 @@ pub(crate) fn task(slot: u64, change: impl FnOnce(&mut TaskSpec)) -> Task {
         is_move: false,
         needs_folders: false,
         data_hostname: String::new(),
+        has_deployer: false,
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

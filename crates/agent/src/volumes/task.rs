@@ -1,16 +1,13 @@
-//! Checks the volumes of a task. It starts only on the copies that its assignment names, and only
-//! after the tasks that are stopping have left its volumes.
+//! Checks the volumes of a task. It starts only on the copies that its assignment names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use swarm_proto::{field, v1};
-use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume, Status};
+use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume};
 use swarm_types::fault::{CopyFault, Output, TaskFault};
 use swarm_types::object::volume::{CurrentCopy, RequiredCopy, has_compose_rules};
 use swarm_types::{Task, TaskId};
-use tokio::time::timeout;
 use tonic::Code;
 use tracing::warn;
 
@@ -18,11 +15,6 @@ use super::{NodeVolumes, answer};
 use crate::executor::ExecError;
 use crate::executor::errors::read;
 use crate::session_client::SessionClient;
-use crate::standalone::Standalone;
-use crate::store::LocalTask;
-
-/// How long one attempt to start waits for another task. The runner then logs the reason and retries.
-const WRITER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The copies of each started task, at the revisions that this agent has last written.
 pub(super) type Started = Arc<Mutex<BTreeMap<TaskId, Copies>>>;
@@ -97,15 +89,8 @@ impl NodeVolumes {
         })
     }
 
-    /// Waits for the stopping tasks that mount a volume to which this task writes. Then checks the
-    /// copies again, because a prepared task may have waited for a long time.
-    pub(crate) async fn before_start(
-        &self,
-        task: &Task,
-        config: &ContainerConfig,
-        standalone: Option<&Arc<dyn Standalone>>,
-    ) -> Result<(), ExecError> {
-        self.await_stopping_writers(task.id, &written(task, config), standalone).await?;
+    /// Checks the copies again, because a prepared task may have waited for a long time.
+    pub(crate) async fn before_start(&self, task: &Task) -> Result<(), ExecError> {
         let mut started = Copies::new();
         for (name, required) in copies(task) {
             let advanced = self.advance(name, required).await.map_err(failed)?;
@@ -167,47 +152,6 @@ impl NodeVolumes {
         Ok(copy.map(|copy| RequiredCopy { copy, ..required.clone() }))
     }
 
-    async fn await_stopping_writers(
-        &self,
-        task: TaskId,
-        volumes: &BTreeSet<&str>,
-        standalone: Option<&Arc<dyn Standalone>>,
-    ) -> Result<(), ExecError> {
-        if volumes.is_empty() {
-            return Ok(());
-        }
-        let users = self.runtime.volume_users().await.map_err(failed)?;
-        for (volume, containers) in users.iter().filter(|(it, _)| volumes.contains(it.as_str())) {
-            for other in containers.iter().filter_map(|id| id.parse::<TaskId>().ok()) {
-                let is_task = other != task && !standalone.is_some_and(|it| it.has(other));
-                // A container without a task is an orphan, which the worker removes.
-                let is_stopping =
-                    self.tasks.subscribe().borrow().get(&other).is_none_or(is_stopping);
-                if is_task && is_stopping {
-                    self.await_end(other, &format!("volume {volume}")).await?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until the task has no process. `data` names what it writes to.
-    pub(crate) async fn await_end(&self, other: TaskId, data: &str) -> Result<(), ExecError> {
-        match self.runtime.status(other.as_str()).await {
-            Ok(Status::Running { .. } | Status::Paused { .. }) => {}
-            Ok(_) | Err(Error::NotFound { .. }) => return Ok(()),
-            Err(error) => return Err(failed(error)),
-        }
-        match timeout(WRITER_TIMEOUT, self.runtime.wait(other.as_str())).await {
-            Ok(Ok(_) | Err(Error::NotFound { .. } | Error::NoProcess { .. })) => Ok(()),
-            Ok(Err(error)) => Err(failed(error)),
-            Err(_) => Err(ExecError::Waits(TaskFault::AwaitsWriter {
-                task: other,
-                data: data.to_owned(),
-            })),
-        }
-    }
-
     /// Fails without the copy. It reports the volumes first, so that the next task of the slot waits
     /// with the reason and is not rejected too.
     async fn require<T>(&self, name: &str, copy: Option<T>) -> Result<T, ExecError> {
@@ -232,27 +176,6 @@ impl NodeVolumes {
 /// The required copies of a task, by the names of their volumes.
 fn copies(task: &Task) -> BTreeMap<&str, &RequiredCopy> {
     task.volumes.iter().filter_map(|it| Some((it.mount.name.as_str(), it.copy.as_ref()?))).collect()
-}
-
-/// Names of the volumes to which a task may write.
-fn written<'t>(task: &'t Task, config: &'t ContainerConfig) -> BTreeSet<&'t str> {
-    let mut written = BTreeSet::new();
-    let mut read_only = BTreeSet::new();
-    for mount in &config.mounts {
-        if let Mount::Volume { name, read_only: is_read_only, .. } = mount {
-            (if *is_read_only { &mut read_only } else { &mut written }).insert(name.as_str());
-        }
-    }
-    // The volumes of the image are not in the configuration that follows from the spec.
-    let tracked = task.volumes.iter().map(|it| it.mount.name.as_str());
-    written.extend(tracked.filter(|name| !read_only.contains(name)));
-    written.remove("");
-    written
-}
-
-fn is_stopping(local: &LocalTask) -> bool {
-    let status = &local.task.status;
-    local.is_leaving || !local.task.wanted() || status.state.is_terminal() || status.stopping
 }
 
 /// The volume as the container's creation would make it.

@@ -1,47 +1,57 @@
-//! The checks of writers that admission cannot make. Only the node knows when a process has ended, the
-//! command of an image, and where a path of the host leads.
+//! What the runtime's rule of one writer needs to know about tasks, and the check of `swarm run --like`, for
+//! which only the node knows the command of an image.
 
-use std::collections::BTreeSet;
-
-use swarm_runtime::{ImageConfig, Mount};
-use swarm_types::labels::Kind;
-use swarm_types::spec::Annotations;
+use swarm_runtime::{Error, ImageConfig};
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::{Task, TaskState};
+use swarm_types::spec::mount::Mount;
+use swarm_types::{Task, TaskId};
 
 use super::NodeVolumes;
-use crate::executor::template::NodeFacts;
-use crate::executor::{ExecError, config};
+use crate::executor::ExecError;
+use crate::executor::errors::read;
 use crate::store::LocalTask;
 
 /// Programs whose options can name another program.
 const INTERPRETERS: [&str; 7] = ["java", "node", "perl", "php", "python", "python3", "ruby"];
 
 impl NodeVolumes {
-    /// Waits for the tasks of removed services that write to the same data, as after the rename of a
-    /// service or a project.
-    pub(crate) async fn await_removed_writers(
-        &self,
-        node: &NodeFacts,
-        task: &Task,
-    ) -> Result<(), ExecError> {
-        let is_removed = |it: &LocalTask| it.is_leaving || it.task.desired == TaskState::Remove;
-        for (other, data) in self.other_writers(node, task, is_removed).await {
-            self.await_end(other.id, &data).await?;
+    /// Whether the container `other` is giving up its storage, so that `task` must wait for it.
+    pub(crate) fn gives_up(&self, other: &str, task: &Task) -> bool {
+        let is_plain = |id| self.jobs.standalone.as_ref().is_some_and(|it| it.has(id));
+        let Some(id) = other.parse::<TaskId>().ok().filter(|id| !is_plain(*id)) else {
+            return self.runtime.is_stopping(other);
+        };
+        let tasks = self.tasks.subscribe();
+        let tasks = tasks.borrow();
+        // A container without a task is an orphan, which the worker removes.
+        let Some(old) = tasks.get(&id) else { return true };
+        if !is_stopping(old) {
+            return false;
         }
-        Ok(())
+        // Another service that only replaces its task keeps the storage, as when a release restarts an
+        // application and its cron job. A wait would only add downtime.
+        let is_replaced = tasks.values().any(|new| {
+            !is_stopping(new)
+                && new.task.service() == old.task.service()
+                && new.task.slot == old.task.slot
+                && mounts(&new.task) == mounts(&old.task)
+        });
+        old.task.service() == task.service() || !is_replaced
     }
 
     /// Refuses the task of `swarm run --like` if a service runs the same command on the same data.
     pub(crate) async fn refuse_second_server(
         &self,
-        node: &NodeFacts,
         task: &Task,
         image: &ImageConfig,
     ) -> Result<(), ExecError> {
         let Some(own) = task.spec().container() else { return Ok(()) };
-
-        for (other, data) in self.other_writers(node, task, |_| true).await {
+        let others: Vec<Task> = (self.tasks.subscribe().borrow().values())
+            .map(|it| &it.task)
+            .filter(|it| it.service() != task.service() && !it.status.state.is_terminal())
+            .cloned()
+            .collect();
+        for other in others {
             let Some(spec) = other.spec().container().filter(|it| !it.attached) else { continue };
             // The other task may have no container yet.
             let found = self.runtime.image_config_of(other.id.as_str()).await;
@@ -49,73 +59,38 @@ impl NodeVolumes {
             else {
                 continue;
             };
-            let server = command_line(spec, found);
-            if runs_same_command(command_line(own, image), server, &found.cmd) {
-                let service = &other.template.service_annotations.name;
-                let why = format!(
-                    "{data} would have two writers: service {service} runs the same command on \
-                     it; name another command, or scale the service to 0 first"
-                );
-                return Err(ExecError::Spec { field: "--like", why });
+            if !runs_same_command(command_line(own, image), command_line(spec, found), &found.cmd) {
+                continue;
+            }
+            match self.runtime.common_storage(task.id.as_str(), other.id.as_str()).await {
+                Ok(None) => {}
+                Ok(Some(data)) => {
+                    let service = &other.template.service_annotations.name;
+                    let why = format!(
+                        "{data} would have two writers: service {service} runs the same command on \
+                         it; name another command, or scale the service to 0 first"
+                    );
+                    return Err(ExecError::Spec { field: "--like", why });
+                }
+                // This is the job's own service, so wait for its container.
+                Err(error @ Error::NotFound { .. }) if mounts(task) == mounts(&other) => {
+                    return Err(ExecError::Later { verb: "prepare", source: Box::new(error) });
+                }
+                Err(Error::NotFound { .. }) => {}
+                Err(error) => return Err(read("prepare", error)),
             }
         }
         Ok(())
     }
-
-    /// The unfinished tasks of other services that write to data of `task`, with its name.
-    async fn other_writers(
-        &self,
-        node: &NodeFacts,
-        task: &Task,
-        filter: impl Fn(&LocalTask) -> bool,
-    ) -> Vec<(Task, String)> {
-        let own = written(task, node).await;
-        if own.is_empty() {
-            return Vec::new();
-        }
-        let others: Vec<Task> = (self.tasks.subscribe().borrow().values())
-            .filter(|it| filter(it))
-            .map(|it| &it.task)
-            .filter(|it| it.service() != task.service() && !it.status.state.is_terminal())
-            .cloned()
-            .collect();
-        let mut writers = Vec::new();
-        for other in others {
-            let theirs = written(&other, node).await;
-            writers.extend(own.intersection(&theirs).map(|data| (other.clone(), data.clone())));
-        }
-        writers
-    }
 }
 
-/// The volumes and host folders to which a task may write, unless the user has declared them shared.
-async fn written(task: &Task, node: &NodeFacts) -> BTreeSet<String> {
-    let mounts = config::container(task, node).map(|it| it.mounts).unwrap_or_default();
-    let mut all = BTreeSet::new();
-    for mount in mounts {
-        match mount {
-            Mount::Volume { target, .. } | Mount::Bind { target, .. }
-                if task.template.service_annotations.fields.shares_folder(&target) => {}
-            Mount::Volume { name, read_only: false, labels, .. } if !name.is_empty() => {
-                let volume = Annotations::of(Kind::Volume, name, labels);
-                // The labels of the mount lack the changes of `volume update`.
-                let assigned = task.volumes.iter().find(|it| it.mount.name == volume.name);
-                let is_shared = match assigned.filter(|it| it.copy.is_some()) {
-                    Some(it) => it.image_guard.as_ref().is_some_and(|it| it.is_shared),
-                    None => volume.fields.policy.is_shared,
-                };
-                all.extend((!is_shared).then(|| format!("volume {}", volume.name)));
-            }
-            Mount::Bind { source, read_only: false, .. } => {
-                let Ok(path) = tokio::fs::canonicalize(source).await else { continue };
-                if tokio::fs::metadata(&path).await.is_ok_and(|it| it.is_dir()) {
-                    all.insert(path.display().to_string());
-                }
-            }
-            _ => {}
-        }
-    }
-    all
+fn is_stopping(local: &LocalTask) -> bool {
+    let status = &local.task.status;
+    local.is_leaving || !local.task.wanted() || status.state.is_terminal() || status.stopping
+}
+
+fn mounts(task: &Task) -> &[Mount] {
+    task.spec().container().map_or(&[], |it| &it.mounts)
 }
 
 /// The entry point and its arguments.

@@ -54,6 +54,7 @@ pub fn task(state: TaskState) -> Task {
         is_move: false,
         needs_folders: false,
         data_hostname: String::new(),
+        has_deployer: false,
         desired_since: ClusterTime::default(),
         verdict: Default::default(),
         earlier_failures: Vec::new(),

@@ -25,8 +25,16 @@ use crate::{NodeError, Options, node_config};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// Directories in the run directory.
-const RUN: [&str; 7] =
-    [crate::state_dir::BUILD, "attachments", "tasks", "payloads", "exec", "shm", "netns"];
+const RUN: [&str; 8] = [
+    crate::state_dir::BUILD,
+    "attachments",
+    "tasks",
+    "payloads",
+    "exec",
+    "shm",
+    "writers",
+    "netns",
+];
 
 /// An object that a purge removed, or left.
 #[derive(Clone, PartialEq, Eq, Debug)]

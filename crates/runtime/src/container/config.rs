@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
 use swarm_types::cdi::DeviceRequest;
 use swarm_types::spec::Driver;
 pub use swarm_types::spec::container::{Device, SeLinuxContext, Ulimit};
@@ -95,6 +96,11 @@ pub struct ContainerConfig {
     pub shareable_ipc: bool,
     /// Joins the IPC namespace of the given container, which must allow that and be running at each start.
     pub ipc_of: Option<String>,
+    /// Lets it share an IPC namespace with other writers of its storage, so that PostgreSQL notices a second
+    /// server. The three fields above, an IPC sysctl and a `shim` each turn that off.
+    pub ipc_peer: Option<IpcPeer>,
+    /// The targets of the mounts that the user has declared shared. The rule of one writer ignores them.
+    pub shared_targets: Vec<String>,
     /// Runs [`crate::Options::init`] as process 1. It reaps the orphaned processes of the command.
     pub init: bool,
     /// The stack whose share of the node's pools it uses; empty without one.
@@ -123,6 +129,17 @@ pub struct ContainerConfig {
     pub log_origin: Option<crate::LogOrigin>,
     /// Log driver whose server gets the output too, with its options. Needs [`Log::Files`].
     pub log_server: Option<Driver>,
+}
+
+/// The facts that decide which writers of the same storage may share an IPC namespace.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct IpcPeer {
+    /// Two stacks never share one. Empty for a container outside of any stack, which may join each.
+    pub stack: String,
+    /// A deployer chose what it runs, so it never shares one with a container that has host access.
+    pub has_deployer: bool,
+    /// It has a setting that only admins may write.
+    pub has_host_access: bool,
 }
 
 /// The network a container lives in.

@@ -11,6 +11,7 @@ use prost::Message;
 
 use super::prepare_mounts::{self, Plan};
 use super::spec::{self, HostFeatures, Parts};
+use super::storage::MountOwner;
 use super::{ContainerConfig, EXTENSION_KEY, IMAGE, NAME, RecordExtension, user};
 use crate::content::Labels;
 use crate::error::Tolerate;
@@ -142,6 +143,10 @@ impl Runtime {
             host: &HostFeatures::read(spec::root_propagation(&plan.mounts).is_some()),
         })?;
         crate::cdi::add_devices(&mut spec, config, &self.options.cdi_dirs)?;
+        let owner = MountOwner { config, image: &process.metadata() };
+        let writable = plan.writable(&owner, &self.options.volume_dir);
+        let ipc_peer =
+            if writable.is_empty() { None } else { self.plan_ipc_peer(config, &mut spec) };
         let extension = RecordExtension {
             name: config.name.clone(),
             stack: config.stack.clone(),
@@ -154,6 +159,9 @@ impl Runtime {
             sockets: plan.sockets.clone(),
             pid_of: config.pid_of.clone(),
             ipc: self.plan_ipc(config, &mut spec),
+            writable,
+            exposed: owner.image.ports.clone(),
+            ipc_peer,
         };
         let any = |type_url: &str, value| prost_types::Any { type_url: type_url.into(), value };
         let encoded =

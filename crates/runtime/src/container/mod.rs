@@ -4,6 +4,7 @@
 //! - [`run`]: starts the process, sends signals, waits for its end and cleans up.
 //! - [`restart`]: lets a container start once more, and pauses it.
 //! - [`shared_namespaces`]: lets it share the process ids or shared memory of another container.
+//! - [`writers`]: applies the rule of one writer to the [`storage`] of each start.
 //! - [`shutdown`]: records that a shutdown of the host ends it.
 //! - [`update`]: changes its limits.
 //! - [`remove`]: removes the container.
@@ -47,9 +48,11 @@ mod shim;
 mod shutdown;
 mod size;
 mod spec;
+mod storage;
 mod top_layer;
 mod update;
 pub(crate) mod user;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -59,8 +62,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::sockets::Binding;
 pub use config::{
-    BindOptions, CgroupSettings, ContainerConfig, Device, DeviceValue, File, Log, Mount, Network,
-    Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
+    BindOptions, CgroupSettings, ContainerConfig, Device, DeviceValue, File, IpcPeer, Log, Mount,
+    Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
 };
 pub(crate) use create::check_id;
 pub use denied_mounts::{DeniedMount, DeniedSource};
@@ -70,6 +73,8 @@ pub use shared_namespaces::SharedNetwork;
 pub use size::ContainerSize;
 pub use spec::CgroupSupport;
 pub(crate) use spec::{CAPABILITIES, merge_env};
+pub(crate) use writers::Claims;
+pub use writers::GivesUp;
 
 /// How a container's first process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,6 +149,14 @@ struct RecordExtension {
     pid_of: Option<String>,
     #[serde(default)]
     ipc: shared_namespaces::Ipc,
+    #[serde(default)]
+    writable: Vec<storage::WritableMount>,
+    /// The TCP ports that its image exposes.
+    #[serde(default)]
+    exposed: Vec<u16>,
+    /// `None` unless its IPC namespace is a file of [`writers`].
+    #[serde(default)]
+    ipc_peer: Option<IpcPeer>,
 }
 
 /// A volume that a container uses, running or not.

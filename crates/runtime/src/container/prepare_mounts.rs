@@ -13,6 +13,7 @@ use swarm_types::spec::mount::{anonymous_volume, clean_target};
 use swarm_types::spec_warnings::ENGINE_DIR;
 
 use super::spec::{Planned, Source};
+use super::storage::{MountOwner, WritableMount};
 use super::{BindOptions, ContainerConfig, File, Mount, StoredVolume, api_sockets};
 use crate::image::ImageConfig;
 use crate::sockets::{ApiAccess, Binding};
@@ -68,6 +69,27 @@ impl Plan {
 
     pub(super) fn bind_sources(&self) -> Vec<PathBuf> {
         self.binds.iter().map(|it| it.path.clone()).collect()
+    }
+
+    /// The mounts to which the rule of one writer applies.
+    pub(super) fn writable(&self, owner: &MountOwner<'_>, volume_dir: &Path) -> Vec<WritableMount> {
+        // The volumes are in the order of their mounts.
+        let mut volumes = self.volumes.iter();
+        let mut all = Vec::new();
+        for Planned { target, source, read_only } in &self.mounts {
+            let mount = match source {
+                Source::Volume(_) => volumes.next().map(|Use { volume, subpath, .. }| {
+                    let data = store::data(volume_dir, &volume.name);
+                    owner.volume(&volume.name, data, subpath, target)
+                }),
+                Source::Bind(path, _) => owner.bind(path, target),
+                Source::Tmpfs(_) => None,
+            };
+            if !read_only {
+                all.extend(mount);
+            }
+        }
+        all
     }
 
     fn volume(&mut self, container: &Volumes<'_>, target: &str, read_only: bool, used: Use) {

@@ -36,6 +36,7 @@ impl Runtime {
             }
             self.make_room().await;
             self.delete_task(id).await?;
+            self.release_storage(id).await?;
             let record = match self.container(id).await {
                 Ok(record) => Some(record),
                 Err(Error::NotFound { .. }) => None,

@@ -10,7 +10,9 @@ use containerd_client::types::v1::Status as TaskStatus;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, mount_targets, top_layer};
+use super::{
+    ENDED, Exit, GivesUp, RecordExtension, STARTED, Status, list, mount_targets, top_layer,
+};
 use crate::error::{Tolerate, plain_cause};
 use crate::rootfs::Layers;
 use crate::rpc::{PROCESS_TIMEOUT, RPC_TIMEOUT, rpc};
@@ -40,10 +42,23 @@ impl Runtime {
     /// [`Error::NotStarted`] when its command cannot be executed, and [`Error::AlreadyRan`] when it
     /// has ended or lost its process. Trying again does not help in these cases.
     pub fn start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<u32, Error>> {
+        self.start_after(id, &|_| false)
+    }
+
+    /// As [`Self::start`], but not beside a container that `gives_up` the same storage.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::StorageInUse`]. The container can then start later, see [`Self::await_storage`].
+    pub fn start_after<'a>(
+        &'a self,
+        id: &'a str,
+        gives_up: GivesUp<'a>,
+    ) -> BoxFuture<'a, Result<u32, Error>> {
         let (permission, permitted) = oneshot::channel();
         // The receiver is still here.
         let _ = permission.send(());
-        self.start_when(id, permitted)
+        self.start_checked(id, gives_up, permitted)
     }
 
     /// As [`Self::start`], but the new process executes its command only after a message on
@@ -56,6 +71,16 @@ impl Runtime {
     pub fn start_when<'a>(
         &'a self,
         id: &'a str,
+        permitted: oneshot::Receiver<()>,
+    ) -> BoxFuture<'a, Result<u32, Error>> {
+        self.start_checked(id, &|_| false, permitted)
+    }
+
+    /// The function that every start passes.
+    fn start_checked<'a>(
+        &'a self,
+        id: &'a str,
+        gives_up: GivesUp<'a>,
         permitted: oneshot::Receiver<()>,
     ) -> BoxFuture<'a, Result<u32, Error>> {
         Box::pin(async move {
@@ -74,6 +99,10 @@ impl Runtime {
             // starts.
             let extension = list::extension(&record);
             self.mount_subpaths(id, &extension).await?;
+            // A marked process is left from an interrupted start, and keeps the claim of that start.
+            if !record.labels.contains_key(STARTED) {
+                self.claim_storage(id, &extension, gives_up).await?;
+            }
             // Each earlier start has a deadline, so this wait ends.
             let permit = self.starts.acquire(&extension.stack).await;
             let runtime = self.clone();
@@ -242,6 +271,7 @@ impl Runtime {
             if let Some(exit) = list::ended(&record) {
                 return Ok(Some(exit));
             }
+            let _stopping = self.stopping.share(id).await;
             self.await_pending_start(id).await?;
             let own = list::extension(&record).stop_signal.parse().unwrap_or(Signal::TERM);
             let signal = signal.unwrap_or(own);
@@ -282,7 +312,8 @@ impl Runtime {
                     // Without a record the exit status cannot be stored, and nothing needs it.
                     runtime.mark(&id, ENDED, list::ended_label(exit)).await.or_absent()?;
                 }
-                runtime.delete_task(&id).await
+                runtime.delete_task(&id).await?;
+                runtime.release_storage(&id).await
             };
             to_the_end("delete task", reaped).await
         })

@@ -13,7 +13,8 @@ use futures::future::BoxFuture;
 use oci_spec::runtime::{LinuxNamespaceType, Mount, Spec};
 use serde::{Deserialize, Serialize};
 
-use super::{ContainerConfig, RecordExtension, Status, list};
+use super::spec::has_ipc_sysctl;
+use super::{ContainerConfig, IpcPeer, RecordExtension, Status, list};
 use crate::volumes::options;
 use crate::{Error, File, Network, Runtime};
 
@@ -94,6 +95,23 @@ impl Runtime {
         });
         let is_shareable = config.shareable_ipc || config.host_ipc;
         Ipc { of: config.ipc_of.clone(), is_shareable, tmpfs }
+    }
+
+    /// Points the spec at the namespace that [`super::writers`] provides at each start, unless the container has
+    /// IPC settings of its own. Its `/dev/shm` stays private.
+    pub(super) fn plan_ipc_peer(
+        &self,
+        config: &ContainerConfig,
+        spec: &mut Spec,
+    ) -> Option<IpcPeer> {
+        let has_mode = config.host_ipc || config.shareable_ipc || config.ipc_of.is_some();
+        // Another shim may run the container on a kernel of its own.
+        if has_mode || has_ipc_sysctl(config) || config.shim.is_some() {
+            return None;
+        }
+        let peer = config.ipc_peer.clone()?;
+        join(spec, LinuxNamespaceType::Ipc, self.ipc_path(&config.id));
+        Some(peer)
     }
 
     /// Points the container's next process at the namespaces that it shares. Each start of their owner

@@ -48,7 +48,8 @@ pub(crate) fn show(data: &Path, subpath: &str, place: &Path) -> io::Result<()> {
     Ok(mount(Some(opened.as_str()), place, None::<&str>, flags, None::<&str>)?)
 }
 
-fn beneath(data: &Path, subpath: &str) -> io::Result<OwnedFd> {
+/// Opens `subpath` without following a link out of `data`.
+pub(crate) fn beneath(data: &Path, subpath: &str) -> io::Result<OwnedFd> {
     let data = open(data, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     Ok(crate::resolve::open_within(data, subpath, OFlags::PATH | OFlags::CLOEXEC, resolve)?)

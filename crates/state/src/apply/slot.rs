@@ -141,6 +141,7 @@ fn task(new: &CreateTask, template: Arc<Template>, at: Timestamp, applied_at: Cl
         is_move: new.is_move,
         needs_folders: false,
         data_hostname: String::new(),
+        has_deployer: false,
         primary: None,
         outlives_primary: false,
     }

@@ -60,6 +60,8 @@ impl Txn {
         task.primary = assign.primary;
         task.outlives_primary = assign.outlives_primary;
         task.generic.clone_from(&assign.generic);
+        let service = task.service().and_then(|id| self.tables.services.get(&id));
+        task.has_deployer = service.is_some_and(|it| !it.deployer.is_empty());
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
         self.correct_slots(&task)?;
         self.set_image_guards(&mut task);

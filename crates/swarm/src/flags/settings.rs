@@ -72,8 +72,8 @@ struct Process {
     /// PID namespace to join: host, or service:NAME; "" for one of its own
     #[arg(long, value_name = "MODE")]
     pid: Option<String>,
-    /// IPC namespace: host, service:NAME, or shareable for one that other services may join; "" for a
-    /// private one
+    /// IPC namespace: host, service:NAME, or shareable for one that other services may join; "" for the
+    /// default
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
     /// Isolation of Windows containers: default, process, hyperv

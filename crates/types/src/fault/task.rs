@@ -119,8 +119,9 @@ faults! {
         /// `volume` is the path.
         AwaitsVolumeRecord "awaits_volume_record" { volume: String, output: Output }
             => format!("the managers have not recorded volume {volume} yet");
-        /// Another task on the node still writes to the same volume or host folder.
-        AwaitsWriter "awaits_writer" { task: TaskId, data: String } => format!("task {task} still uses {data}");
+        /// A container on the node is stopping, and still writes to the same volume or host folder.
+        AwaitsWriter "awaits_writer" { container: String, data: String }
+            => format!("container {container} still writes to {data}");
         /// A sidecar cannot start, because the task that it joins isn't running.
         PrimaryNotRunning "primary_not_running" { task: TaskId }
             => format!("task {task}, whose namespaces it shares, does not run");

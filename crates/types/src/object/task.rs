@@ -75,6 +75,8 @@ pub struct Task {
     pub is_move: bool,
     /// The task runs on the successor of its tied node, which must not create a missing host folder.
     pub needs_folders: bool,
+    /// A [deployer](Service::deployer) had chosen what the service runs when the task was assigned.
+    pub has_deployer: bool,
     /// The task in whose namespaces a sidecar runs; `None` before its assignment.
     pub primary: Option<TaskId>,
     /// When both stop, this sidecar gets its stop signal after its primary has exited. Otherwise the primary

@@ -124,7 +124,7 @@ fields! {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
         primary, outlives_primary, needs_folders, desired_since, verdict, earlier_failures,
-        data_hostname
+        data_hostname, has_deployer
     }
     PastFailure { created_at, ended_at, run, is_crash }
     Template { service, spec_version, service_annotations, endpoint, global, spec }

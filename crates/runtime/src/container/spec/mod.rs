@@ -35,6 +35,7 @@ pub(super) use host::HostFeatures;
 pub(super) use limits::resources;
 pub(super) use mounts::{Planned, Source, root_propagation};
 pub(crate) use process::merge_env;
+pub(super) use sysctls::has_ipc_sysctl;
 
 /// Input of a specification.
 #[derive(Debug)]

@@ -37,13 +37,22 @@ pub(super) fn sysctls(
     Ok(sysctls)
 }
 
+/// Whether the container configures its IPC namespace.
+pub(in crate::container) fn has_ipc_sysctl(config: &ContainerConfig) -> bool {
+    config.sysctls.keys().any(|name| is_of_ipc(&dotted(name)))
+}
+
+fn is_of_ipc(name: &str) -> bool {
+    IPC.contains(&name) || name.starts_with("fs.mqueue.")
+}
+
 fn check(name: &str, config: &ContainerConfig) -> Result<(), Error> {
     let refuse = |why: &str| Err(bad("sysctls", format!("{name}: {why}")));
     // Some runtimes treat a slash as a dot. Refuse empty components, so that a name cannot contain `..`.
     if name.split(['.', '/']).any(str::is_empty) {
         return refuse("is not a valid name");
     }
-    if IPC.contains(&name) || name.starts_with("fs.mqueue.") {
+    if is_of_ipc(name) {
         return if config.host_ipc {
             refuse("would change the host's shared memory, which the container shares")
         } else {

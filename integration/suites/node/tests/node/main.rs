@@ -48,6 +48,7 @@ mod roles;
 mod rollback;
 mod routes;
 mod scale;
+mod second_server;
 mod services;
 mod sidecars;
 mod storms;

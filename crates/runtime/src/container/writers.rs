@@ -1,0 +1,482 @@
+//! The node's rule of one writer. Every start passes it, whatever the managers have admitted.
+//!
+//! A starting container claims all its [storage](super::storage) at once, under one lock:
+//!
+//! 1. A task doesn't start while a container that is giving up that storage still writes to it.
+//! 2. If the storage is at a `VOLUME` of its image, the container joins the IPC namespace of a container
+//!    that already writes there. Most databases lock their files, which works between containers. PostgreSQL
+//!    looks for its System V shared memory instead, which a private namespace hides.
+//!
+//! A claim and its namespace are files in the run directory, so they outlast the daemon but not a reboot. A
+//! claim counts only while its container has a process or is getting one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use containerd_client::types::v1::Status as TaskStatus;
+use futures::future::BoxFuture;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use serde::{Deserialize, Serialize};
+use swarm_disk::{AtomicWrite, Durability};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::storage::{Storage, WritableMount};
+use super::{IpcPeer, RecordExtension, list};
+use crate::{Error, Runtime};
+
+/// File extension of a claim. The file of the namespace has [`IPC`].
+const CLAIM: &str = "claim";
+const IPC: &str = "ipc";
+/// How long a start may ask for the state of another container. It holds the lock of all claims meanwhile.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Tells from a container's id whether it is giving up its storage.
+pub type GivesUp<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+
+/// The claims by container id; `None` until they are read from the run directory.
+pub(crate) type Claims = Option<BTreeMap<String, Claim>>;
+
+/// The storage that a container got at its last start.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    /// The container's human-readable name.
+    name: String,
+    /// Orders the claims, oldest first.
+    number: u64,
+    storage: Vec<Storage>,
+    /// The TCP ports that its image exposes. They tell another server from a helper.
+    exposed: Vec<u16>,
+    /// `None` if no other container may join its namespace.
+    ipc: Option<Membership>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Membership {
+    /// The inode number of the namespace.
+    namespace: u64,
+    peer: IpcPeer,
+}
+
+impl IpcPeer {
+    fn may_share_with(&self, other: &Self) -> bool {
+        let are_apart =
+            !self.stack.is_empty() && !other.stack.is_empty() && self.stack != other.stack;
+        let gains_access = |one: &Self, other: &Self| one.has_deployer && other.has_host_access;
+        !are_apart && !gains_access(self, other) && !gains_access(other, self)
+    }
+}
+
+impl Runtime {
+    /// Waits until no container that `gives_up` the storage of container `id` writes to it. Claims nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::StorageInUse`] after `limit`: call again.
+    pub fn await_storage<'a>(
+        &'a self,
+        id: &'a str,
+        gives_up: GivesUp<'a>,
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + limit;
+            let own = self.storage_of(id).await?;
+            if own.is_empty() {
+                return Ok(());
+            }
+            let leaving = leaving(self.claims().await?.get_or_insert_default(), id, &own, gives_up);
+            for (other, in_use) in leaving {
+                match timeout_at(deadline, self.await_last_write(&other)).await {
+                    Ok(ended) => ended?,
+                    Err(_) => return Err(in_use),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The name of a volume or host path to which both containers write when they run, unless `id` declares
+    /// it shared.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] when one of them does not exist.
+    pub fn common_storage<'a>(
+        &'a self,
+        id: &'a str,
+        other: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async move {
+            let own = self.storage_of(id).await?;
+            if own.is_empty() {
+                return Ok(None);
+            }
+            let theirs = self.storage_of(other).await?;
+            Ok(common(&own, &theirs).next().map(|(own, _)| own.mount.name.clone()))
+        })
+    }
+
+    /// Whether a call of [`Self::stop`] for the container is under way.
+    #[must_use]
+    pub fn is_stopping(&self, id: &str) -> bool {
+        self.stopping.try_lock(id).is_none()
+    }
+
+    /// Applies both rules to a container that is about to get a process.
+    pub(super) async fn claim_storage(
+        &self,
+        id: &str,
+        extension: &RecordExtension,
+        gives_up: GivesUp<'_>,
+    ) -> Result<(), Error> {
+        if extension.writable.is_empty() {
+            return Ok(());
+        }
+        // Before the lock: a slow NFS server must not block other starts.
+        let storage = self.find_storage(extension.writable.clone()).await?;
+        let mut guard = self.claims().await?;
+        let claims = guard.get_or_insert_default();
+        // The claim of its previous run would count again, now that a start is pending.
+        claims.remove(id);
+        for (other, in_use) in leaving(claims, id, &storage, gives_up) {
+            if self.may_write(&other).await {
+                return Err(in_use);
+            }
+        }
+        let number = claims.values().map(|it| it.number + 1).max().unwrap_or(0);
+        let name = extension.name.clone();
+        let claim = Claim { name, number, storage, exposed: extension.exposed.clone(), ipc: None };
+        let mut joined = None;
+        let candidates = extension.ipc_peer.as_ref().map(|it| hosts(claims, it, &claim));
+        for other in candidates.unwrap_or_default() {
+            if self.may_write(other).await {
+                joined = Some(self.ipc_path(other));
+                break;
+            }
+        }
+        let peer = extension.ipc_peer.clone();
+        let dir = self.claims_dir();
+        let id = id.to_owned();
+        // The thread keeps the lock, also if the caller stops waiting.
+        let work = move |_: &Path| {
+            let claim = store(&dir, &id, claim, peer, joined.as_deref());
+            let claim = claim.map_err(Error::io("record the storage of a container"))?;
+            guard.get_or_insert_default().insert(id, claim);
+            Ok(())
+        };
+        self.on_disk("claim storage", work).await
+    }
+
+    /// Removes the claim of a container without a process. Other members keep its IPC namespace.
+    pub(super) async fn release_storage(&self, id: &str) -> Result<(), Error> {
+        let dir = self.claims_dir();
+        if [CLAIM, IPC].iter().all(|kind| !file(&dir, id, kind).exists()) {
+            return Ok(());
+        }
+        let mut guard = self.claims().await?;
+        let id = id.to_owned();
+        let work = move |_: &Path| {
+            guard.get_or_insert_default().remove(&id);
+            let removed = [CLAIM, IPC].iter().try_for_each(|kind| remove(&file(&dir, &id, kind)));
+            removed.map_err(Error::io("release the storage of a container"))
+        };
+        self.on_disk("release storage", work).await
+    }
+
+    /// The file of a container's IPC namespace, from each start until its process is reaped.
+    pub(super) fn ipc_path(&self, id: &str) -> PathBuf {
+        file(&self.claims_dir(), id, IPC)
+    }
+
+    /// Whether the container is starting, running, paused or stopping. True if its shim doesn't answer.
+    async fn may_write(&self, id: &str) -> bool {
+        // In this order, because a start ends only after its process exists.
+        if self.has_pending_start(id) {
+            return true;
+        }
+        match timeout(STATUS_TIMEOUT, self.process(id)).await {
+            Ok(Ok(process)) => process.is_some_and(|it| it.status() != TaskStatus::Stopped),
+            Ok(Err(_)) | Err(_) => true,
+        }
+    }
+
+    async fn await_last_write(&self, id: &str) -> Result<(), Error> {
+        self.await_pending_start(id).await?;
+        if !self.may_write(id).await {
+            return Ok(());
+        }
+        match self.wait(id).await {
+            Ok(_) | Err(Error::NotFound { .. } | Error::NoProcess { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn storage_of(&self, id: &str) -> Result<Vec<Storage>, Error> {
+        self.find_storage(list::extension(&self.container(id).await?).writable).await
+    }
+
+    async fn find_storage(&self, mounts: Vec<WritableMount>) -> Result<Vec<Storage>, Error> {
+        if mounts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let work = move |_: &Path| Ok(mounts.into_iter().filter_map(Storage::find).collect());
+        self.on_disk("identify storage", work).await
+    }
+
+    /// Locks the claims. Each step under this lock has a deadline.
+    async fn claims(&self) -> Result<OwnedMutexGuard<Claims>, Error> {
+        let mut claims = Arc::clone(&self.claims).lock_owned().await;
+        if claims.is_none() {
+            let dir = self.claims_dir();
+            let work = move |_: &Path| load(&dir).map_err(Error::io("read the claims of storage"));
+            *claims = Some(self.on_disk("read claims", work).await?);
+        }
+        Ok(claims)
+    }
+
+    fn claims_dir(&self) -> PathBuf {
+        self.options.exec_dir.with_file_name("writers")
+    }
+}
+
+/// The pairs of the same storage. Only the declaration of the starting container counts, because a running
+/// one doesn't learn that a label has changed.
+fn common<'s>(
+    own: &'s [Storage],
+    theirs: &'s [Storage],
+) -> impl Iterator<Item = (&'s Storage, &'s Storage)> {
+    let unshared = own.iter().filter(|it| !it.mount.is_shared);
+    unshared.flat_map(move |own| {
+        theirs.iter().filter(move |it| own.is_same(it)).map(move |it| (own, it))
+    })
+}
+
+/// The ids of the containers that are giving up some of this storage, each with the error that names it.
+fn leaving(
+    claims: &BTreeMap<String, Claim>,
+    id: &str,
+    own: &[Storage],
+    gives_up: GivesUp<'_>,
+) -> Vec<(String, Error)> {
+    let mut found = Vec::new();
+    for (other, claim) in claims {
+        if let Some((own, _)) = common(own, &claim.storage).next()
+            && other != id
+            && gives_up(other)
+        {
+            let storage = own.mount.name.clone();
+            found.push((
+                other.clone(),
+                Error::StorageInUse { container: claim.name.clone(), storage },
+            ));
+        }
+    }
+    found
+}
+
+/// What a container is to a starting server that writes to the same storage. The likeliest rival is first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    /// It has the storage at a `VOLUME` too, and its image exposes the same port, or neither image has one.
+    SameServer,
+    /// It has the storage at a `VOLUME`.
+    Server,
+    /// It has the storage at another path, as a backup job does.
+    Helper,
+}
+
+impl Claim {
+    /// `None` unless `other` writes to storage that this container has at a `VOLUME`.
+    fn role_of(&self, other: &Self) -> Option<Role> {
+        let data = common(&self.storage, &other.storage).filter(|(own, _)| own.mount.is_data);
+        let is_server = data.map(|(_, theirs)| theirs.mount.is_data).max()?;
+        let has_same_port = self.exposed == other.exposed
+            || self.exposed.iter().any(|it| other.exposed.contains(it));
+        if !is_server {
+            return Some(Role::Helper);
+        }
+        Some(if has_same_port { Role::SameServer } else { Role::Server })
+    }
+}
+
+/// The ids of the containers whose IPC namespace `peer` may join: by their role, and then the oldest first.
+fn hosts<'c>(claims: &'c BTreeMap<String, Claim>, peer: &IpcPeer, own: &Claim) -> Vec<&'c str> {
+    let members = claims.values().filter_map(|it| it.ipc.as_ref());
+    let closed = members.filter(|it| !peer.may_share_with(&it.peer)).map(|it| it.namespace);
+    let closed = BTreeSet::from_iter(closed);
+    let mut found = Vec::new();
+    for (id, claim) in claims {
+        let Some(ipc) = &claim.ipc else { continue };
+        let Some(role) = own.role_of(claim) else { continue };
+        // A container without a stack must not follow a bystander into its stack's namespace, which the server
+        // of another stack couldn't join later.
+        let enters_stack = peer.stack.is_empty() && !ipc.peer.stack.is_empty();
+        if !closed.contains(&ipc.namespace) && (role == Role::SameServer || !enters_stack) {
+            found.push((role, claim.number, id.as_str()));
+        }
+    }
+    found.sort_unstable();
+    found.into_iter().map(|(.., id)| id).collect()
+}
+
+fn file(dir: &Path, id: &str, kind: &str) -> PathBuf {
+    dir.join(format!("{id}.{kind}"))
+}
+
+fn load(dir: &Path) -> io::Result<BTreeMap<String, Claim>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
+        entries => entries?,
+    };
+    let mut claims = BTreeMap::new();
+    for entry in entries {
+        let path = entry?.path();
+        let Some(id) = path.file_stem().and_then(|it| it.to_str()) else { continue };
+        if path != file(dir, id, CLAIM) {
+            continue;
+        }
+        // A run directory on a disk keeps files through a reboot, perhaps damaged, but no namespace.
+        let is_mounted = |ipc: &Membership| {
+            fs::metadata(file(dir, id, IPC)).is_ok_and(|it| it.ino() == ipc.namespace)
+        };
+        if let Ok(claim) = serde_json::from_slice::<Claim>(&fs::read(&path)?)
+            && claim.ipc.as_ref().is_none_or(is_mounted)
+        {
+            claims.insert(id.to_owned(), claim);
+        }
+    }
+    Ok(claims)
+}
+
+/// Gives a `peer` the namespace in the file `joined`, or else a new one, and writes the claim.
+fn store(
+    dir: &Path,
+    id: &str,
+    mut claim: Claim,
+    peer: Option<IpcPeer>,
+    joined: Option<&Path>,
+) -> io::Result<Claim> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    if let Some(peer) = peer {
+        let path = file(dir, id, IPC);
+        remove(&path)?;
+        File::create(&path)?;
+        match joined {
+            Some(namespace) => bind(namespace, &path)?,
+            None => bind_new_namespace(&path)?,
+        }
+        claim.ipc = Some(Membership { namespace: fs::metadata(&path)?.ino(), peer });
+    }
+    let draft = &dir.join(".draft");
+    let write = AtomicWrite { draft, mode: 0o600, durability: Durability::None };
+    write.replace(&file(dir, id, CLAIM), &serde_json::to_vec(&claim)?)?;
+    Ok(claim)
+}
+
+/// Uses a thread of its own, because the thread stays in the namespace.
+fn bind_new_namespace(path: &Path) -> io::Result<()> {
+    let work = || {
+        unshare(CloneFlags::CLONE_NEWIPC)?;
+        bind(Path::new("/proc/thread-self/ns/ipc"), path)
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, work)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn bind(namespace: &Path, path: &Path) -> io::Result<()> {
+    Ok(mount(Some(namespace), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    while umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::image_metadata::ImageMetadata;
+
+    use super::super::ContainerConfig;
+    use super::super::storage::MountOwner;
+    use super::*;
+
+    /// Words such as `stack=a deployer host-access`.
+    fn peer(text: &str) -> IpcPeer {
+        let stack = text.split(' ').find_map(|it| it.strip_prefix("stack=")).unwrap_or_default();
+        IpcPeer {
+            stack: stack.to_owned(),
+            has_deployer: text.contains("deployer"),
+            has_host_access: text.contains("host-access"),
+        }
+    }
+
+    /// A folder that is mounted at `target`, in an image with `VOLUME /data`.
+    fn storage(folder: &Path, target: &str) -> Vec<Storage> {
+        let image = ImageMetadata::new(&["/data".to_owned()], &[], false);
+        let owner = MountOwner { config: &ContainerConfig::default(), image: &image };
+        Vec::from_iter(Storage::find(owner.volume("v", folder.to_owned(), "", target)))
+    }
+
+    fn claim(number: u64, storage: Vec<Storage>, namespace: u64, of: &str) -> Claim {
+        let ipc = Some(Membership { namespace, peer: peer(of) });
+        Claim { name: String::new(), number, storage, exposed: Vec::new(), ipc }
+    }
+
+    #[test]
+    fn namespace_is_closed_if_any_member_must_stay_apart() {
+        let dir = tempfile::tempdir().unwrap();
+        for (new, member, expected) in [
+            ("stack=a", "stack=a host-access", true),
+            ("", "stack=a deployer", true),
+            ("stack=a deployer", "stack=a deployer", true),
+            ("stack=a", "stack=b", false),
+            ("stack=a deployer", "host-access", false),
+            ("host-access", "stack=a deployer", false),
+        ] {
+            let data = storage(dir.path(), "/data");
+            // The member has joined the writer for other storage.
+            let claims = BTreeMap::from([
+                ("writer".to_owned(), claim(0, data.clone(), 7, "")),
+                ("member".to_owned(), claim(1, Vec::new(), 7, member)),
+            ]);
+
+            let found = hosts(&claims, &peer(new), &claim(2, data, 0, new));
+
+            assert_eq!(found == ["writer"], expected, "{new} beside {member}");
+        }
+    }
+
+    #[test]
+    fn same_server_is_joined_first_and_a_bystander_of_another_stack_never() {
+        let dir = tempfile::tempdir().unwrap();
+        let writer = |number, target, of, exposed: &[u16]| Claim {
+            exposed: exposed.to_vec(),
+            ..claim(number, storage(dir.path(), target), number, of)
+        };
+        let claims = BTreeMap::from([
+            ("agent".to_owned(), writer(0, "/data", "stack=ops", &[])),
+            ("backup".to_owned(), writer(1, "/source", "", &[])),
+            ("browser".to_owned(), writer(2, "/data", "", &[80])),
+            ("db".to_owned(), writer(3, "/data", "stack=shop", &[5432])),
+            ("copy".to_owned(), writer(4, "/data", "", &[5432, 8008])),
+        ]);
+
+        let of_server = hosts(&claims, &peer(""), &writer(5, "/data", "", &[5432]));
+        let of_helper = hosts(&claims, &peer(""), &writer(5, "/source", "", &[5432]));
+
+        assert_eq!(of_server, ["db", "copy", "browser", "backup"]);
+        assert_eq!(of_helper, [""; 0]);
+    }
+}
