@@ -386,6 +386,7 @@ impl Owner {
         }
         let once_started =
             |path: PathBuf| if started == 0 { String::new() } else { path.display().to_string() };
+        let is_new_phase = self.view.borrow().container.phase() != phase;
         self.view.send_modify(|view| {
             // The health of an earlier run says nothing of this one.
             let runs = matches!(phase, Phase::Running | Phase::Paused);
@@ -413,6 +414,10 @@ impl Owner {
                 self.parts.events().publish(event);
             }
         });
+        // The managers warn of this container when a service starts on its volumes.
+        if is_new_phase && self.task.spec().container().is_some_and(|it| !it.mounts.is_empty()) {
+            self.parts.executor.runtime.announce_volume_writer();
+        }
         self.show_to_peers();
     }
 }

@@ -11,7 +11,7 @@ use swarm_types::{Change, ClusterTime, Service, Volume};
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::volumes::images::{data_changed, refused_task};
-use crate::volumes::writers::repository;
+use crate::volumes::program::repository;
 
 /// Why a task of the service cannot start until a user chooses an image, with the command.
 pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<TaskFault> {

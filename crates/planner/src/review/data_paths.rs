@@ -19,7 +19,8 @@ use swarm_types::spec::service::ServiceSpec;
 use super::left_behind::{LeftData, Mounted, mounted, slots, stored};
 use crate::known_image::known_image;
 use crate::mounts::Mounter;
-use crate::volumes::writers::{Data, repository};
+use crate::volumes::program::repository;
+use crate::volumes::writers::Data;
 
 /// Maximum number of volumes and host paths that the warning names.
 const MAX_NAMED: usize = 3;

@@ -18,7 +18,8 @@ use crate::known_image::{is_paused_unread, known_image};
 use crate::mounts::{Mounter, concurrency, is_socket, users_of};
 use crate::stack::services_of;
 use crate::volumes::members::{has_data, planned_volumes, slot_numbers};
-use crate::volumes::writers::{Data, how_to_mount, is_one_off, is_same_program};
+use crate::volumes::program::Likeness;
+use crate::volumes::writers::{Data, how_to_mount, is_one_off};
 
 /// Data, and where a container sees it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,7 +112,7 @@ pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let view = effect.before;
     let mut undefined: Vec<&Service> = effect.left_over();
     let created = Vec::from_iter(effect.services().filter(|it| it.0.is_none()).map(|it| it.1));
-    undefined.retain(|old| created.iter().any(|new| is_same_program(old, new)));
+    undefined.retain(|old| created.iter().any(|new| Likeness::of(old, new).is_some()));
     undefined.extend(effect.events.iter().filter_map(|event| match event {
         Event::Removed(Object::Service(service)) if !is_one_off(service) => Some(&**service),
         _ => None,

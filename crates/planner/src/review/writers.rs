@@ -14,9 +14,10 @@ use super::effect::Effect;
 use crate::mounts::was_created_with_options;
 use crate::slots::is_finished;
 use crate::volumes::instances::Instances;
+use crate::volumes::program::repeats;
 use crate::volumes::writers::{
     Data, WriterIndex, container_host, describe_several, has_stopped_writing, is_declared,
-    is_one_off, is_single, on_foreign_storage, repeats, second_writer, written,
+    is_one_off, is_single, on_foreign_storage, second_writer, written,
 };
 
 /// An undeclared writer that a request adds.
@@ -55,8 +56,8 @@ pub(super) fn added(
     let mut found = BTreeMap::new();
     let instances = second_instances(effect, after, volume_changes);
     let others = other_services(effect, after).into_iter().chain(beside_repairs(effect, after));
-    // Refusals come first.
-    let mut all = Vec::from_iter(instances.into_iter().chain(others));
+    // Refusals come first. After a rename, the advice to prune is better than that for a second instance.
+    let mut all = Vec::from_iter(others.chain(instances));
     all.sort_by_key(|it| !it.is_same_program);
     for writer in all {
         found.entry(writer.data.clone()).or_insert(writer);
@@ -64,7 +65,7 @@ pub(super) fn added(
     found.into_values().collect()
 }
 
-/// Replicas, and services of other stacks with the same image.
+/// Replicas, copies of a server in its stack, and services of other stacks with the same image.
 fn second_instances(
     effect: &Effect<'_>,
     after: &Snapshot,
@@ -129,8 +130,8 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     found
 }
 
-/// Stopped or exited services that come back beside a job of `swarm run --like`. A job that began before
-/// the service's tasks had ended was admitted beside them.
+/// Stopped or exited services that come back beside a plain container or a job of `swarm run --like`. A job
+/// that began before the service's tasks had ended was admitted beside them.
 pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     let is_down = |view, it: &Service| it.is_stopped() || is_finished(view, it);
     let mut index = WriterIndex::new(after);
@@ -152,14 +153,14 @@ pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<Secon
         };
         let of_stack = after.services_in(new.spec.annotations.stack());
         let mut candidates = Vec::from_iter(of_stack.filter(is_repair));
-        if candidates.is_empty() || is_one_off(new) {
+        if is_one_off(new) {
             continue;
         }
         candidates.push(new);
         let joined = &BTreeSet::from([new.id]);
         for data in written(after, new.id, &new.spec).keys() {
             let writers = index.among(&candidates, data);
-            if writers.len() > 1 {
+            if writers.len() > 1 || container_host(after, data).is_some() {
                 found.extend(Case { effect, after, data, joined }.judge(writers));
             }
         }

@@ -1,4 +1,5 @@
-//! Finds two instances of one program on the same data: replicas of a service, or services of two stacks.
+//! Finds two instances of one program on the same data: replicas of a service, two services of one stack that
+//! run the same server, or services of two stacks.
 //!
 //! Two database servers corrupt their files, and Swarm can't tell a database from an application that stores
 //! uploads. So only the user's declaration that the data is shared allows this; a number of replicas or a
@@ -9,17 +10,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use swarm_state::Snapshot;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::mount::Mount;
-use swarm_types::spec::service::{PublishMode, ServiceSpec};
+use swarm_types::spec::service::{DependencyCondition, PublishMode, ServiceSpec};
 use swarm_types::volume_names::SLOT;
 use swarm_types::{Change, Node, Service};
 
 use super::folders::Home;
-use super::writers::{
-    Data, Write, has_stopped_writing, image_name, is_build, is_one_off, is_single, repository,
-    written,
-};
+use super::program::{Likeness, Program, is_same_server};
+use super::writers::{Data, Write, has_stopped_writing, is_one_off, is_single, written};
 use crate::constraint;
 use crate::known_image::{has_data_path, known_image};
 use crate::mounts::{Mounter, driver_option, users_of, was_created_with_options};
@@ -39,6 +39,8 @@ enum Rival<'v> {
     Replicas(u64),
     /// A service of another stack.
     Service(&'v Service),
+    /// A service of the same stack that runs the same server.
+    Twin(&'v Service),
 }
 
 impl Clash<'_> {
@@ -47,7 +49,7 @@ impl Clash<'_> {
         let name = &self.service.spec.annotations.name;
         match self.rival {
             Rival::Replicas(tasks) => format!("{tasks} tasks of service {name}"),
-            Rival::Service(other) => {
+            Rival::Service(other) | Rival::Twin(other) => {
                 format!("service {name} and service {}", other.spec.annotations.name)
             }
         }
@@ -73,52 +75,35 @@ impl Clash<'_> {
                 )
             }
             Rival::Service(other) => {
-                let own = spec.image();
-                let other = other.spec.image();
-                let program = if repository(own) == repository(other) {
-                    "the same image"
-                } else if image_name(own) == image_name(other) {
-                    "an image of the same name"
-                } else {
-                    "a build of the same service"
-                };
+                let program = Likeness::of(self.service, other).unwrap_or(Likeness::Image).as_str();
                 let owner = if spec.annotations.stack().is_empty() { "service" } else { "stack" };
-                let place = match self.data {
-                    Data::Volume(_) => "a volume with another name",
-                    Data::Unmanaged(_) => "a volume with another name and device",
-                    Data::Path(_) => "another folder",
-                };
-                format!("both run {program}, so give this {owner} {place}")
+                format!("both run {program}, so give this {owner} {}", self.other_place())
             }
+            Rival::Twin(_) => format!(
+                "both run the same image and command, so give one of them {}",
+                self.other_place()
+            ),
         };
         format!("{separate}; {}", self.data.how_to_share(view, self.service.id, spec))
+    }
+
+    const fn other_place(&self) -> &'static str {
+        match self.data {
+            Data::Volume(_) => "a volume with another name",
+            Data::Unmanaged(_) => "a volume with another name and device",
+            Data::Path(_) => "another folder",
+        }
     }
 
     /// Whether `earlier` is the same clash with at least as many writers.
     fn is_covered_by(&self, earlier: &Clash<'_>) -> bool {
         let is_same_rival = match (&self.rival, &earlier.rival) {
             (Rival::Replicas(now), Rival::Replicas(before)) => now <= before,
-            (Rival::Service(now), Rival::Service(before)) => now.id == before.id,
+            (Rival::Service(now), Rival::Service(before))
+            | (Rival::Twin(now), Rival::Twin(before)) => now.id == before.id,
             _ => false,
         };
         is_same_rival && self.data == earlier.data
-    }
-}
-
-/// What a service runs. Two services run the same program if they have one of these in common.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Program {
-    Image(String),
-    /// The build of the service with this name in its compose file. Each stack has its own repository for it.
-    Build(String),
-}
-
-impl Program {
-    fn of(service: &Service) -> Vec<Self> {
-        let annotations = &service.spec.annotations;
-        let key = annotations.name.strip_prefix(&format!("{}_", annotations.stack()));
-        let build = key.filter(|_| is_build(service)).map(|key| Self::Build(key.to_owned()));
-        image_name(service.spec.image()).map(Self::Image).into_iter().chain(build).collect()
     }
 }
 
@@ -263,6 +248,7 @@ impl<'v> Instances<'v> {
                 && node_limit(&service.spec, 2).is_some();
             let others = self.in_other_stacks(service, &data, &locations);
             let mut rivals = Vec::from_iter(others.into_iter().map(Rival::Service));
+            rivals.extend(self.twins(service, &data, &write).into_iter().map(Rival::Twin));
             if write.tasks > 1 && !has_own_host {
                 rivals.push(Rival::Replicas(write.tasks));
             }
@@ -280,13 +266,10 @@ impl<'v> Instances<'v> {
     /// `per-node` volumes are usually caches.
     fn may_share_data_path(&self, service: &Service, write: &Write, rival: &Rival<'_>) -> bool {
         let view = self.view;
-        // Otherwise the rollback from an image that doesn't exist would count as adding a writer.
-        let image = known_image(view, service.id, &service.spec.task)
-            .or_else(|| known_image(view, service.id, &service.previous_spec()?.task));
-        image.is_some_and(|it| has_data_path(it, &write.targets))
+        image_of(view, service).is_some_and(|it| has_data_path(it, &write.targets))
             && match rival {
                 Rival::Replicas(_) => node_limit(&service.spec, 2).is_none(),
-                Rival::Service(other) => may_share_node(view, service, other),
+                Rival::Service(other) | Rival::Twin(other) => may_share_node(view, service, other),
             }
     }
 
@@ -310,39 +293,92 @@ impl<'v> Instances<'v> {
         data: &Data,
         own: &[Location],
     ) -> Vec<&'v Service> {
-        let view = self.view;
-        if is_one_off(service) {
-            return Vec::new();
-        }
-        let programs = Program::of(service);
         let is_foreign = |other: &Service| {
-            other.spec.annotations.stack() != service.spec.annotations.stack() && !is_one_off(other)
-        };
-        let is_rival = |other: &Writer<'_>| {
-            let is_same = |one: &Location, theirs: &Location| {
-                one.overlaps(theirs)
-                    && (!one.is_on_host() && !theirs.is_on_host()
-                        || may_share_node(view, service, other.service))
-            };
-            own.iter().any(|one| other.locations.iter().any(|theirs| is_same(one, theirs)))
-                && !has_stopped_writing(view, other.service)
+            other.spec.annotations.stack() != service.spec.annotations.stack()
+                && Likeness::of(service, other).is_some()
         };
         let mut rivals = Vec::new();
         if let Data::Volume(name) | Data::Unmanaged(name) = data {
-            rivals.extend(view.possible_users(name).into_iter().filter(|other| {
-                is_foreign(other)
-                    && Program::of(other).iter().any(|it| programs.contains(it))
-                    && is_rival(&Writer::of(view, other))
-            }));
+            let users = self.view.possible_users(name).into_iter().filter(|it| is_foreign(it));
+            rivals.extend(users.filter(|it| self.meets(service, own, &Writer::of(self.view, it))));
         }
         if own.iter().any(|it| it.device.is_some()) {
-            let index = self.untracked.get_or_init(|| untracked_writers(view));
+            let index = self.untracked.get_or_init(|| untracked_writers(self.view));
+            let programs = Program::of(service);
             let writers = programs.iter().filter_map(|it| index.get(it)).flatten();
-            let found = writers.filter(|it| is_foreign(it.service) && is_rival(it));
+            let found = writers.filter(|it| is_foreign(it.service) && self.meets(service, own, it));
             rivals.extend(found.map(|it| it.service));
         }
         rivals
     }
+
+    /// The other services of its stack that run the same server on this data, at a `VOLUME` of the image.
+    fn twins(&self, service: &Service, data: &Data, write: &Write) -> Vec<&'v Service> {
+        let view = self.view;
+        let own_image = image_of(view, service);
+        if own_image.is_some_and(|it| !has_data_path(it, &write.targets)) {
+            return Vec::new();
+        }
+        let stack = service.spec.annotations.stack();
+        let mut others = match data {
+            Data::Volume(name) => view.possible_users(name),
+            Data::Unmanaged(_) | Data::Path(_) => view.services_in(stack).collect(),
+        };
+        others.retain(|other| {
+            if other.id == service.id
+                || other.spec.annotations.stack() != stack
+                || runs_after(service, other)
+                || runs_after(other, service)
+            {
+                return false;
+            }
+            // A new service's image may be unknown, while the node of the other one has reported it.
+            let Some(image) = own_image.or_else(|| image_of(view, other)) else {
+                return false;
+            };
+            if !is_same_server(view, service, other, image) {
+                return false;
+            }
+            let at_volume = |service: &Service, data: &Data, write: &Write| {
+                let targets = write.targets.iter().filter(|it| image.is_data_path(it));
+                let mounter = Mounter::of_service(service);
+                Vec::from_iter(targets.map(|it| Location::of(&mounter, data, it, write.slot)))
+            };
+            let theirs = written(view, other.id, &other.spec);
+            let locations = theirs.iter().flat_map(|(data, write)| at_volume(other, data, write));
+            let writer = Writer { service: other, locations: locations.collect() };
+            self.meets(service, &at_volume(service, data, write), &writer)
+        });
+        others
+    }
+
+    /// Whether `other` may write to one of the locations of `service` while both run. The job of
+    /// `swarm run --like` has rules of its own.
+    fn meets(&self, service: &Service, own: &[Location], other: &Writer<'_>) -> bool {
+        let is_same = |one: &Location, theirs: &Location| {
+            one.overlaps(theirs)
+                && (!one.is_on_host() && !theirs.is_on_host()
+                    || may_share_node(self.view, service, other.service))
+        };
+        !is_one_off(service)
+            && !is_one_off(other.service)
+            && own.iter().any(|one| other.locations.iter().any(|theirs| is_same(one, theirs)))
+            && !has_stopped_writing(self.view, other.service)
+    }
+}
+
+/// Falls back to the previous image. Otherwise the rollback from an image that doesn't exist would count as
+/// adding a writer.
+fn image_of<'a>(view: &'a Snapshot, service: &'a Service) -> Option<&'a ImageMetadata> {
+    known_image(view, service.id, &service.spec.task)
+        .or_else(|| known_image(view, service.id, &service.previous_spec()?.task))
+}
+
+/// Whether `service` starts only after `other` has completed.
+fn runs_after(service: &Service, other: &Service) -> bool {
+    service.spec.depends_on.iter().any(|it| {
+        it.condition == DependencyCondition::Completed && it.service == other.spec.annotations.name
+    })
 }
 
 fn untracked_writers(view: &Snapshot) -> BTreeMap<Program, Vec<Writer<'_>>> {

@@ -28,6 +28,7 @@ mod orphan;
 pub(crate) mod other_stacks;
 pub(crate) mod placement;
 pub(crate) mod pool;
+pub(crate) mod program;
 pub(crate) mod protection;
 pub(crate) mod recovery;
 mod release;

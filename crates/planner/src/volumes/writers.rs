@@ -7,10 +7,8 @@ use std::fmt;
 use std::path::PathBuf;
 
 use swarm_state::Snapshot;
-use swarm_types::image::ImageRef;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
@@ -18,6 +16,7 @@ use swarm_types::{Deployment, Service, ServiceId, ServiceKind};
 
 use super::creation::initial_scope;
 use super::members::slot_numbers;
+use super::program::{Likeness, repeats};
 use crate::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
     was_created_with_options,
@@ -296,32 +295,6 @@ pub(crate) fn is_one_off(service: &Service) -> bool {
     service.spec.task.container().is_some_and(|it| it.attached)
 }
 
-/// Such as `docker.io/library/postgres`; `None` for an invalid image.
-pub(crate) fn repository(image: &str) -> Option<String> {
-    image.parse().ok().map(|it: ImageRef| it.repository())
-}
-
-/// The last part of the image's repository, such as `postgres`. A mirror changes only the parts before it, so
-/// two writers with one name probably run the same program.
-pub(super) fn image_name(image: &str) -> Option<String> {
-    repository(image)?.rsplit('/').next().map(str::to_owned)
-}
-
-/// Whether the image is named after its service, as builds are.
-pub(crate) fn is_build(service: &Service) -> bool {
-    let annotations = &service.spec.annotations;
-    let name = annotations.name.to_lowercase().replace('_', "-");
-    // With `--images-from`, only the name in the files is the service's own.
-    let image = annotations.fields.file_image.as_deref().unwrap_or(service.spec.image());
-    repository(image).is_some_and(|it| it.replace('_', "-").ends_with(&name))
-}
-
-/// Whether two services of a stack have images of one name, or both are builds, as after a rename.
-pub(crate) fn is_same_program(one: &Service, other: &Service) -> bool {
-    image_name(one.spec.image()) == image_name(other.spec.image())
-        || is_build(one) && is_build(other)
-}
-
 /// `new`, and the writers of its stack that conflict with it on storage that Swarm does not own.
 pub(crate) fn on_foreign_storage<'v>(
     new: &'v Service,
@@ -331,20 +304,10 @@ pub(crate) fn on_foreign_storage<'v>(
         if is_one_off(new) {
             repeats(new, other)
         } else {
-            concurrency(&other.spec) == Some(1) && is_same_program(new, other)
+            concurrency(&other.spec) == Some(1) && Likeness::of(new, other).is_some()
         }
     };
     let stack = new.spec.annotations.stack();
     let others = writers.iter().copied().filter(|it| it.id != new.id);
     others.filter(|it| it.spec.annotations.stack() == stack && conflicts(it)).chain([new]).collect()
-}
-
-/// Whether `job` was created by `swarm run --like`, and has the command of `server`. The node also compares
-/// the command of the image.
-pub(crate) fn repeats(job: &Service, server: &Service) -> bool {
-    let Some((own, other)) = job.spec.task.container().zip(server.spec.task.container()) else {
-        return false;
-    };
-    let line = |it: &ContainerSpec| [&it.command[..], &it.args[..]].concat();
-    own.attached && !other.attached && own.image == other.image && line(own) == line(other)
 }

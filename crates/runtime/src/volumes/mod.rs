@@ -166,6 +166,11 @@ impl Runtime {
         self.volume_changes.subscribe()
     }
 
+    /// Notifies the receivers of [`Self::volume_changes`] that a volume has gained or lost a writer.
+    pub fn announce_volume_writer(&self) {
+        self.volume_changes.send_replace(());
+    }
+
     /// Locks the named volumes, with a timeout.
     pub(crate) async fn hold_volumes(&self, names: BTreeSet<String>) -> Result<Held, Error> {
         hold(&self.volumes, names).await

@@ -390,3 +390,80 @@ fn start_first_update_overlaps_only_on_a_shared_folder() {
         assert_eq!(plan.warnings.concat().contains("stops first"), most_running == 1, "{mount}");
     }
 }
+
+/// Adds a copy of the first service, as `extends` makes it.
+fn with_copy(mut files: StackSpec, edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
+    let mut copy = files.services[0].clone();
+    copy.spec.annotations.name = "s_db-test".to_owned();
+    edit(&mut copy.spec);
+    files.services.push(copy);
+    files
+}
+
+#[test]
+fn two_services_of_one_file_may_not_run_the_same_server_on_the_same_data() {
+    type Edit = fn(&mut ServiceSpec);
+    let same: Edit = |_| {};
+    let cases: [(&str, &str, Edit, &str); 15] = [
+        ("pg", "/data", same, "refused"),
+        ("/srv/pg", "/data", same, "refused"),
+        ("pg nfs=nas:/pg", "/data", same, "refused"),
+        ("pg scope=per-node", "/data", same, "refused"),
+        ("/srv/pg", "/data", |it| first_mount(it).source.push_str("/data"), "refused"),
+        ("pg", "", same, "silent"),
+        ("pg shared", "/data", same, "silent"),
+        ("/srv/pg folders=/data", "/data", same, "silent"),
+        ("", "/data", same, "silent"),
+        ("pg", "/data", |it| container(it).command.push("/cron.sh".into()), "silent"),
+        ("pg", "/data", |it| container(it).args.push("worker".into()), "silent"),
+        ("pg", "/data", |it| set(it, "ro"), "silent"),
+        ("pg", "/data", |it| set(it, "replicas=0"), "silent"),
+        ("pg subpath=a", "/data", |it| set(it, "subpath=b"), "silent"),
+        ("/srv/pg host===n0", "/data", |it| it.task.placement.constraints[0].push('x'), "silent"),
+    ];
+    for (number, (mount, declared, edit, expected)) in cases.into_iter().enumerate() {
+        let (mut rig, nodes) = cluster();
+        let image = rig.push("db:1", &Vec::from_iter(declared.split_whitespace()), &[]);
+        let files = with_copy(project("s", &image, mount), edit);
+
+        let first = rig.plan(&files, on(nodes[0]));
+        rig.submit(&project("s", &image, mount), on(nodes[0]));
+        rig.finish();
+        let later = rig.plan(&files, on(nodes[0]));
+
+        assert_eq!([verdict(&first), verdict(&later)], [expected; 2], "case {number}: {mount}");
+    }
+}
+
+#[test]
+fn variable_or_tag_gives_an_application_another_role_but_not_a_database() {
+    for (port, expected) in [(5432, "refused"), (6379, "refused"), (8000, "silent")] {
+        let (mut rig, nodes) = cluster();
+        let files = project("s", &rig.push("app:1", &["/data"], &[port]), "pg");
+        let other_tag = rig.push("app:cron", &["/data"], &[port]);
+        let by_tag = with_copy(files.clone(), |it| container(it).image = other_tag);
+        let by_variable = with_copy(files, |it| container(it).env.push("ROLE=cron".to_owned()));
+
+        for files in [by_tag, by_variable] {
+            assert_eq!(verdict(&rig.plan(&files, on(nodes[0]))), expected, "{port}");
+        }
+    }
+}
+
+#[test]
+fn copy_of_a_server_is_told_both_ways_out_but_a_rename_to_prune() {
+    let (mut rig, nodes) = cluster();
+    let files = project("s", &rig.push("db:1", &["/data"], &[]), "pg");
+    rig.submit(&files, on(nodes[0]));
+    rig.finish();
+    let mut files = with_copy(files, |_| {});
+
+    let copied = rig.plan(&files, on(nodes[0])).unwrap_err().to_string();
+    files.services.remove(0);
+    let renamed =
+        rig.plan(&files, DeployOptions { prune: false, ..on(nodes[0]) }).unwrap_err().to_string();
+
+    assert!(copied.contains("another name") && copied.contains(SHARED_LABEL), "{copied}");
+    assert!(renamed.contains("--prune"), "{renamed}");
+    assert!(rig.plan(&files, on(nodes[0])).is_ok());
+}

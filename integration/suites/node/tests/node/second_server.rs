@@ -123,7 +123,8 @@ fn copy_by_extends_is_refused_by_the_plan() {
     let node = postgres_node();
     let db = format!("db: {{{DB}, volumes: ['pg:/data']}}");
 
-    let ran = up(&node, &format!("{db}, db-test: {{extends: db}}"));
+    let ran =
+        up(&node, &format!("{db}, db-test: {{extends: db, environment: {{POSTGRES_DB: test}}}}"));
 
     assert!(ran.refusal().contains("both run the same image and command"), "{ran}");
     assert_eq!(node.swarm(&["service", "ls", "-q"]).ok(), "");

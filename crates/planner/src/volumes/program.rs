@@ -1,0 +1,159 @@
+//! Guesses from their specs whether two services run the same program.
+//!
+//! Managers can't know that, and a wrong guess refuses a file that is fine. So each refusal that follows from
+//! a guess names the label that overrides it.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::Service;
+use swarm_types::image::ImageRef;
+use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::spec::container::ContainerSpec;
+
+use crate::known_image::known_image;
+
+/// The ports that the images of well-known databases and brokers expose. Images that are built on them, such as
+/// `postgis/postgis`, inherit the port but not the name.
+const DATABASE_PORTS: [u16; 19] = [
+    1433,  // SQL Server
+    1521,  // Oracle
+    2181,  // ZooKeeper
+    2379,  // etcd
+    3306,  // MariaDB, MySQL
+    4222,  // NATS
+    5432,  // PostgreSQL
+    5672,  // RabbitMQ
+    5984,  // CouchDB
+    6379,  // Redis, Valkey
+    7687,  // Neo4j
+    8086,  // InfluxDB
+    8123,  // ClickHouse
+    9042,  // Cassandra
+    9090,  // Prometheus
+    9092,  // Kafka
+    9200,  // Elasticsearch, OpenSearch
+    26257, // CockroachDB
+    27017, // MongoDB
+];
+
+/// What a service runs, as a key for an index. Services of two stacks run the same program if they have one
+/// of these in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Program {
+    Image(String),
+    /// The build of the service with this name in its compose file. Each stack has its own repository for it.
+    Build(String),
+}
+
+impl Program {
+    pub(super) fn of(service: &Service) -> Vec<Self> {
+        let annotations = &service.spec.annotations;
+        let key = annotations.name.strip_prefix(&format!("{}_", annotations.stack()));
+        let mut all = Vec::from_iter(image_name(service).map(Self::Image));
+        if is_build(service) {
+            all.extend(key.map(|key| Self::Build(key.to_owned())));
+        }
+        all
+    }
+}
+
+/// Why two services probably run the same program.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Likeness {
+    /// The images have the same repository.
+    Image,
+    /// The repositories end with the same name. A mirror changes only the parts before it.
+    ImageName,
+    /// Both are builds: of one service in two stacks, or in one stack, as after a rename.
+    Build,
+}
+
+impl Likeness {
+    /// `None` if they probably run different programs.
+    pub(crate) fn of(one: &Service, other: &Service) -> Option<Self> {
+        if repository(one.spec.image()) == repository(other.spec.image()) {
+            return Some(Self::Image);
+        }
+        if image_name(one) == image_name(other) {
+            return Some(Self::ImageName);
+        }
+        let is_same_build = if one.spec.annotations.stack() == other.spec.annotations.stack() {
+            is_build(one) && is_build(other)
+        } else {
+            Program::of(one).iter().any(|it| Program::of(other).contains(it))
+        };
+        is_same_build.then_some(Self::Build)
+    }
+
+    /// Completes "both run".
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Image => "the same image",
+            Self::ImageName => "an image of the same name",
+            Self::Build => "a build of the same service",
+        }
+    }
+}
+
+/// Whether two services run the same program with the same entrypoint and command, as a copy by `extends`
+/// does. `image` is that of either one.
+pub(super) fn is_same_server(
+    view: &Snapshot,
+    one: &Service,
+    other: &Service,
+    image: &ImageMetadata,
+) -> bool {
+    if command_line(one) != command_line(other) {
+        return false;
+    }
+    if !image.ports.iter().any(|it| DATABASE_PORTS.contains(it)) {
+        // A tag or a variable often chooses an application's role, as in Mautic, Weblate and LibreNMS.
+        return one.spec.image() == other.spec.image() && environment(one) == environment(other);
+    }
+    // A database stays a server, whatever version or `POSTGRES_DB` its copy has.
+    let metadata = |it: &Service| known_image(view, it.id, &it.spec.task).cloned();
+    match Likeness::of(one, other) {
+        Some(Likeness::Image | Likeness::ImageName) => true,
+        // The builds of one file often have different Dockerfiles.
+        Some(Likeness::Build) => metadata(one) == metadata(other),
+        None => false,
+    }
+}
+
+/// Whether `job` was created by `swarm run --like`, and has the command of `server`. The node also compares
+/// the command of the image.
+pub(crate) fn repeats(job: &Service, server: &Service) -> bool {
+    job.is_attached()
+        && !server.is_attached()
+        && job.spec.image() == server.spec.image()
+        && command_line(job) == command_line(server)
+}
+
+/// Such as `docker.io/library/postgres`; `None` for an invalid image.
+pub(crate) fn repository(image: &str) -> Option<String> {
+    image.parse().ok().map(|it: ImageRef| it.repository())
+}
+
+/// The last part of the image's repository, such as `postgres`.
+fn image_name(service: &Service) -> Option<String> {
+    repository(service.spec.image())?.rsplit('/').next().map(str::to_owned)
+}
+
+/// Whether the image is named after its service, as builds are.
+fn is_build(service: &Service) -> bool {
+    let annotations = &service.spec.annotations;
+    let name = annotations.name.to_lowercase().replace('_', "-");
+    // With `--images-from`, only the name in the files is the service's own.
+    let image = annotations.fields.file_image.as_deref().unwrap_or(service.spec.image());
+    repository(image).is_some_and(|it| it.replace('_', "-").ends_with(&name))
+}
+
+fn command_line(service: &Service) -> Option<Vec<String>> {
+    let line = |it: &ContainerSpec| [&it.command[..], &it.args[..]].concat();
+    service.spec.task.container().map(line)
+}
+
+fn environment(service: &Service) -> BTreeSet<&String> {
+    service.spec.task.container().into_iter().flat_map(|it| &it.env).collect()
+}
