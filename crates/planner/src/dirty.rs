@@ -236,6 +236,13 @@ impl Dirty {
             return;
         }
         let name: &str = match event {
+            // A task on a lost node no longer keeps a successor from its storage.
+            Event::Updated { old: Object::Node(old), new: Object::Node(new) }
+                if old.status.state != new.status.state =>
+            {
+                self.services.extend(std::mem::take(&mut self.awaited).into_values().flatten());
+                return;
+            }
             Event::Updated { new: Object::Volume(_), .. } | Event::Removed(Object::Volume(_)) => {
                 NO_SERVICE
             }

@@ -222,6 +222,7 @@ fn plan_tasks(
         if let Some(unmet) = unmet.or_else(|| missing_primary(builder.view, &found)) {
             builder.hold_back(service, unmet);
         }
+        volumes::holders::record(builder, &found);
         if sidecars::primary_names(&found).next().is_some() {
             builder.follow(service);
         }

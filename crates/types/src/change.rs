@@ -26,6 +26,7 @@ use crate::object::pool::PoolReport;
 use crate::object::revision::RevisionKind;
 use crate::object::secret::{Config, Secret};
 use crate::object::service::{Endpoint, PendingRemoval, RunState, Service, UpdateStatus};
+use crate::object::storage::Storage;
 use crate::object::task::{NetworkAttachment, TaskStatus};
 use crate::object::user::User;
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
@@ -244,6 +245,10 @@ pub enum Change {
     SetJobStatus(ServiceId, JobStatus),
     /// The planner records the kind that the first run of an undecided service has shown.
     DecideKind(ServiceId, ServiceKind),
+    /// The planner adds to the storage that a service [holds](Service::holds). A removed service is ignored.
+    HoldStorage(ServiceId, Vec<Storage>),
+    /// The planner removes from that storage. A removed service is ignored.
+    ReleaseStorage(ServiceId, Vec<Storage>),
     /// A rotation gives a service this version of a secret or config. It starts no run of a job, and
     /// resumes no paused update.
     UseVersion(ServiceId, ObjectId),

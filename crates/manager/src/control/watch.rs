@@ -202,6 +202,12 @@ fn to_object_event(event: &Event) -> Option<v1::ObjectEvent> {
     let (action, object, attributes) = match event {
         Event::Created(object) => (Action::Create, object, facts(object)),
         Event::Removed(object) => (Action::Remove, object, facts(object)),
+        // The record of holders is bookkeeping, and Docker has no such update.
+        Event::Updated { old: Object::Service(old), new: Object::Service(new) }
+            if old.holds != new.holds =>
+        {
+            return None;
+        }
         Event::Updated { old, new } => {
             (Action::Update, new, [facts(new), differences(old, new)].concat())
         }

@@ -19,7 +19,7 @@ use super::release_order::restarting_dependency;
 use super::run_state::awaited_at_start;
 use crate::plan_builder::UnmetDependency;
 use crate::sidecars::{chain, is_healthy_for_sidecars, is_live};
-use crate::volumes::handover::former_writer;
+use crate::volumes::holders::awaited_holder;
 
 /// Maximum number of services in a cycle of waits that is detected.
 const MAX_CYCLE: usize = 64;
@@ -28,7 +28,7 @@ const MAX_CYCLE: usize = 64;
 pub(crate) fn unmet_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     awaited_at_start(view, service)
         .or_else(|| unmet_in_spec(view, service))
-        .or_else(|| former_writer(view, service))
+        .or_else(|| awaited_holder(view, service))
         .or_else(|| restarting_dependency(view, service))
 }
 

@@ -19,7 +19,7 @@ use crate::plan_builder::PlanBuilder;
 use crate::sidecars;
 use crate::slots::eligibility::{Eligibility, standing};
 use crate::slots::is_proven;
-use crate::volumes::handover::{is_handed_over, is_taken_over};
+use crate::volumes::holders::{allows_old_spec, has_previous_spec};
 use crate::volumes::images::refusal;
 
 /// A service with the desired state of its tasks.
@@ -138,24 +138,13 @@ impl<'a> DesiredService<'a> {
     /// paused or waits for another service. Only the rollback target can get new tasks.
     pub(super) fn keeps_spec(&self, builder: &PlanBuilder<'_>, task: &Task) -> bool {
         let waits = self.is_paused() || builder.held_back(self.service.id).is_some();
-        let has_previous = || {
-            self.service.rollback_target().is_some_and(|previous| {
-                previous.spec_version == task.spec_version()
-                    || task.template.is_rotated_in(&previous.spec)
-                    || *previous.spec.task_spec() == task.template.spec
-                        && previous.spec.endpoint == task.template.endpoint
-            })
-        };
         let has_begun = task.status.state > TaskState::New;
-        // The successor waits for a paused update, unless it came first.
-        let has_lost_volume =
-            if self.state() == Some(UpdateState::Paused) { is_taken_over } else { is_handed_over };
         waits
             && has_begun
-            && has_previous()
+            && has_previous_spec(self.service, task)
             && self.is_dirty(builder, task)
             && refusal(builder.view, self.service, task).is_none()
-            && !has_lost_volume(builder.view, self.service, task)
+            && allows_old_spec(builder.view, self.service, task)
     }
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.

@@ -6,13 +6,12 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Service, ServiceId, Task};
 
 use super::release_order::is_in_the_way;
 use crate::slots::{ServiceSlots, serves};
 use crate::stack::newest;
-use crate::volumes::writers::written_in;
+use crate::volumes::writers::storage_of_task;
 
 /// Interval at which such a task looks at the successors.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +28,8 @@ pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> boo
     let services = Vec::from_iter(entries.filter_map(|it| view.service_by_name(&it.name)));
     services.iter().any(|it| it.predecessors.contains(&removed) && is_starting(view, it))
         && !services.iter().any(|it| is_in_the_way(view, task, it))
-        && !writes_own_data(view, removed, task)
+        // Either the successor needs that data, or it would never see the writes.
+        && storage_of_task(view, task).is_empty()
 }
 
 fn is_starting(view: &Snapshot, service: &Service) -> bool {
@@ -37,12 +37,4 @@ fn is_starting(view: &Snapshot, service: &Service) -> bool {
     service.removal.is_none()
         && !service.is_stopped()
         && (slots.ready() < slots.desired || slots.is_unplaced || slots.awaits_verdict())
-}
-
-/// Whether the task writes to a volume or folder that the user has not declared shared. Either the successor
-/// needs that data, or it would never see the writes.
-fn writes_own_data(view: &Snapshot, removed: ServiceId, task: &Task) -> bool {
-    let annotations = task.template.service_annotations.clone();
-    let spec = ServiceSpec { annotations, task: task.spec().clone(), ..ServiceSpec::default() };
-    !written_in(view, removed, &spec, [task.slot]).is_empty()
 }

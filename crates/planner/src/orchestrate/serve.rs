@@ -13,7 +13,7 @@ use super::stopping::stop;
 use super::update::Rollout;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::slots::Slot;
-use crate::volumes::handover::is_handed_over;
+use crate::volumes::holders::has_successor;
 use crate::volumes::images::refusal;
 use crate::volumes::instances::Instances;
 
@@ -97,7 +97,7 @@ fn can_scale_previous_spec(view: &Snapshot, service: &Service) -> bool {
     })
 }
 
-/// Stops the old tasks whose volume another service needs before this update can go on.
+/// Stops the old tasks whose storage another service needs before this update can go on.
 fn break_deadlock(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, slots: &[Slot<'_>]) {
     let view = builder.view;
     let service = desired.service;
@@ -105,7 +105,7 @@ fn break_deadlock(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, s
     if !waits || !waits_for_itself(view, service) {
         return;
     }
-    for task in slots.iter().flat_map(Slot::wanted).filter(|it| is_handed_over(view, service, it)) {
+    for task in slots.iter().flat_map(Slot::wanted).filter(|it| has_successor(view, service, it)) {
         stop(builder, task, Reason::VolumeOperation, decided_service(service).into());
     }
 }

@@ -33,6 +33,15 @@ pub(crate) struct Home<'v> {
     is_excluded: bool,
 }
 
+/// Tells whether a node may get tasks of the service, by its tie or else its constraints.
+pub(super) fn may_run_on(view: &Snapshot, service: &Service) -> impl Fn(&Node) -> bool {
+    let home = Home::of_spec(view, &service.spec);
+    move |node| match &home {
+        Some(home) => home.is(node.id),
+        None => constraint::met(&service.spec.task.placement.constraints, node),
+    }
+}
+
 impl fmt::Display for Home<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.tie(), f)

@@ -7,22 +7,22 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 use swarm_state::Snapshot;
 use swarm_types::image_metadata::ImageMetadata;
-use swarm_types::object::folder::HostFolder;
+use swarm_types::object::storage::Storage;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{DependencyCondition, PublishMode, ServiceSpec};
 use swarm_types::volume_names::SLOT;
-use swarm_types::{Change, Node, Service};
+use swarm_types::{Change, Service};
 
-use super::folders::Home;
+use super::folders::may_run_on;
 use super::program::{Likeness, Program, is_same_server};
-use super::writers::{Data, Write, has_stopped_writing, is_one_off, is_single, written};
-use crate::constraint;
+use super::writers::{
+    Data, Write, has_stopped_writing, is_one_off, is_single, storage_of_service, written,
+};
 use crate::known_image::{has_data_path, known_image};
-use crate::mounts::{Mounter, driver_option, users_of, was_created_with_options};
+use crate::mounts::{Mounter, users_of, was_created_with_options};
 use crate::slots::is_finished;
 
 /// Data that a service writes beside another instance of its program.
@@ -107,98 +107,17 @@ impl Clash<'_> {
     }
 }
 
-/// The files behind a mount. Volumes with different names can have the same files, and two subpaths of one
-/// volume have different ones.
-struct Location {
-    /// `None` for a bind mount.
-    volume: Option<String>,
-    /// `None` if the mount has no options. Those of an external volume are only known to its node.
-    device: Option<Device>,
-    subpath: PathBuf,
-}
-
-struct Device {
-    /// `None` for the task's node. The address of a file server is empty if the path contains it.
-    server: Option<String>,
-    /// With the subpath.
-    path: PathBuf,
-}
-
-impl Location {
-    fn of(mounter: &Mounter<'_>, data: &Data, target: &str, slot: u64) -> Self {
-        let mount = mounter.mount_at(target);
-        let subpath = mount.and_then(|it| it.volume.as_ref()).map_or("", |it| it.subpath.as_str());
-        let of_options = |mount: &Mount| {
-            let path = mounter.fill(driver_option(mount, "device")?, slot)?;
-            let mut settings = driver_option(mount, "o").unwrap_or_default().split(',');
-            let address = settings.find_map(|it| it.strip_prefix("addr=")).unwrap_or_default();
-            let server = HostFolder::of(mount).is_none().then(|| address.to_owned());
-            Some(Device { server, path: Path::new(&path).join(subpath) })
-        };
-        let (volume, device) = match data {
-            Data::Path(path) => (None, Some(Device { server: None, path: path.clone() })),
-            Data::Volume(name) | Data::Unmanaged(name) => {
-                (Some(name.clone()), mount.and_then(of_options))
-            }
-        };
-        Self { volume, device, subpath: subpath.into() }
-    }
-
-    fn all(service: &Service, data: &Data, write: &Write) -> Vec<Self> {
-        let mounter = Mounter::of_service(service);
-        write.targets.iter().map(|target| Self::of(&mounter, data, target, write.slot)).collect()
-    }
-
-    /// Whether each node has its own files here.
-    fn is_on_host(&self) -> bool {
-        self.device.as_ref().is_some_and(|it| it.server.is_none())
-    }
-
-    fn overlaps(&self, other: &Self) -> bool {
-        let nested = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
-        let is_same_device =
-            self.device.as_ref().zip(other.device.as_ref()).is_some_and(|(own, theirs)| {
-                own.server == theirs.server && nested(&own.path, &theirs.path)
-            });
-        // A node keeps the options with which a volume was first created.
-        let is_same_volume = self.volume.is_some()
-            && self.volume == other.volume
-            && nested(&self.subpath, &other.subpath);
-        is_same_device || is_same_volume
-    }
-}
-
 /// A service, and the files to which it writes.
 struct Writer<'v> {
     service: &'v Service,
-    locations: Vec<Location>,
+    storage: Vec<Storage>,
 }
 
 impl<'v> Writer<'v> {
+    /// The tasks of an earlier spec don't count, because a [new writer waits](super::holders) for them.
     fn of(view: &Snapshot, service: &'v Service) -> Self {
-        let all = written(view, service.id, &service.spec);
-        let current = all.iter().flat_map(|(data, write)| Location::all(service, data, write));
-        Self { service, locations: current.chain(outdated_locations(view, service)).collect() }
+        Self { service, storage: storage_of_service(view, service) }
     }
-}
-
-/// The untracked files of the tasks that a slow or paused update hasn't replaced. A tracked volume needs no
-/// such check, because its [new writer waits](super::handover) for those tasks.
-fn outdated_locations(view: &Snapshot, service: &Service) -> Vec<Location> {
-    let mut locations = Vec::new();
-    for task in view.tasks_of_service(&service.id) {
-        if task.may_run()
-            && task.spec_version() != service.meta.spec_version
-            && let Some(mounter) = Mounter::of_template(&task.template)
-        {
-            for (data, mount) in mounter.untracked_writes(task.slot) {
-                if !service.spec.annotations.fields.shares_folder(&mount.target) {
-                    locations.push(Location::of(&mounter, &data, &mount.target, task.slot));
-                }
-            }
-        }
-    }
-    locations
 }
 
 /// Finds the clashes in one state.
@@ -243,10 +162,10 @@ impl<'v> Instances<'v> {
             return clashes;
         }
         for (data, write) in written(self.view, service.id, &service.spec) {
-            let locations = Location::all(service, &data, &write);
-            let has_own_host = locations.iter().all(Location::is_on_host)
-                && node_limit(&service.spec, 2).is_some();
-            let others = self.in_other_stacks(service, &data, &locations);
+            let storage = write.storage(service, &data);
+            let has_own_host =
+                storage.iter().all(Storage::is_on_host) && node_limit(&service.spec, 2).is_some();
+            let others = self.in_other_stacks(service, &data, &storage);
             let mut rivals = Vec::from_iter(others.into_iter().map(Rival::Service));
             rivals.extend(self.twins(service, &data, &write).into_iter().map(Rival::Twin));
             if write.tasks > 1 && !has_own_host {
@@ -286,13 +205,8 @@ impl<'v> Instances<'v> {
         !is_accidental && !is_single(view, name, service) && !was_created_with_options(view, name)
     }
 
-    /// The services of other stacks that run the program of `service` on one of these locations.
-    fn in_other_stacks(
-        &self,
-        service: &Service,
-        data: &Data,
-        own: &[Location],
-    ) -> Vec<&'v Service> {
+    /// The services of other stacks that run the program of `service` on some of this storage.
+    fn in_other_stacks(&self, service: &Service, data: &Data, own: &[Storage]) -> Vec<&'v Service> {
         let is_foreign = |other: &Service| {
             other.spec.annotations.stack() != service.spec.annotations.stack()
                 && Likeness::of(service, other).is_some()
@@ -302,7 +216,7 @@ impl<'v> Instances<'v> {
             let users = self.view.possible_users(name).into_iter().filter(|it| is_foreign(it));
             rivals.extend(users.filter(|it| self.meets(service, own, &Writer::of(self.view, it))));
         }
-        if own.iter().any(|it| it.device.is_some()) {
+        if own.iter().any(|it| !it.path.is_empty()) {
             let index = self.untracked.get_or_init(|| untracked_writers(self.view));
             let programs = Program::of(service);
             let writers = programs.iter().filter_map(|it| index.get(it)).flatten();
@@ -342,27 +256,27 @@ impl<'v> Instances<'v> {
             let at_volume = |service: &Service, data: &Data, write: &Write| {
                 let targets = write.targets.iter().filter(|it| image.is_data_path(it));
                 let mounter = Mounter::of_service(service);
-                Vec::from_iter(targets.map(|it| Location::of(&mounter, data, it, write.slot)))
+                Vec::from_iter(targets.map(|it| mounter.storage(data, it, write.slot)))
             };
             let theirs = written(view, other.id, &other.spec);
-            let locations = theirs.iter().flat_map(|(data, write)| at_volume(other, data, write));
-            let writer = Writer { service: other, locations: locations.collect() };
+            let storage = theirs.iter().flat_map(|(data, write)| at_volume(other, data, write));
+            let writer = Writer { service: other, storage: storage.collect() };
             self.meets(service, &at_volume(service, data, write), &writer)
         });
         others
     }
 
-    /// Whether `other` may write to one of the locations of `service` while both run. The job of
+    /// Whether `other` may write to the storage of `service` while both run. The job of
     /// `swarm run --like` has rules of its own.
-    fn meets(&self, service: &Service, own: &[Location], other: &Writer<'_>) -> bool {
-        let is_same = |one: &Location, theirs: &Location| {
+    fn meets(&self, service: &Service, own: &[Storage], other: &Writer<'_>) -> bool {
+        let is_same = |one: &Storage, theirs: &Storage| {
             one.overlaps(theirs)
                 && (!one.is_on_host() && !theirs.is_on_host()
                     || may_share_node(self.view, service, other.service))
         };
         !is_one_off(service)
             && !is_one_off(other.service)
-            && own.iter().any(|one| other.locations.iter().any(|theirs| is_same(one, theirs)))
+            && own.iter().any(|one| other.storage.iter().any(|theirs| is_same(one, theirs)))
             && !has_stopped_writing(self.view, other.service)
     }
 }
@@ -384,9 +298,7 @@ fn runs_after(service: &Service, other: &Service) -> bool {
 fn untracked_writers(view: &Snapshot) -> BTreeMap<Program, Vec<Writer<'_>>> {
     let mut index = BTreeMap::<_, Vec<_>>::new();
     for service in view.services() {
-        if Mounter::of_service(service).untracked_writes(1).next().is_some()
-            || !outdated_locations(view, service).is_empty()
-        {
+        if Mounter::of_service(service).untracked_writes(1).next().is_some() {
             for program in Program::of(service) {
                 index.entry(program).or_default().push(Writer::of(view, service));
             }
@@ -401,14 +313,8 @@ fn mounts(service: &Service) -> &[Mount] {
 
 /// Whether one node may get tasks of both services.
 fn may_share_node(view: &Snapshot, one: &Service, other: &Service) -> bool {
-    let homes = [one, other].map(|it| (it, Home::of_spec(view, &it.spec)));
-    let suits_both = |node: &Node| {
-        homes.iter().all(|(service, home)| match home {
-            Some(home) => home.is(node.id),
-            None => constraint::met(&service.spec.task.placement.constraints, node),
-        })
-    };
-    view.nodes().any(|node| suits_both(node))
+    let suits = [one, other].map(|it| may_run_on(view, it));
+    view.nodes().any(|node| suits.iter().all(|suits| suits(node)))
 }
 
 /// Checks that a new label or scope of a volume leaves no two instances of one program on it.

@@ -5,7 +5,8 @@
 //! new spec, and [`release`] about the removal of a volume. [`operations`] moves, saves and restores a
 //! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] and [`failover`] say whether a failover is
 //! possible, and [`status`] whether tasks can use a volume.
-//! [`folders`] keeps services with the folders of a host.
+//! [`folders`] keeps services with the folders of a host, and [`holders`] passes storage from one service to
+//! another.
 //!
 //! `swarm-state` binds a volume to the node of its first task, and refuses every assignment to
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
@@ -15,9 +16,9 @@ pub(crate) mod creation;
 pub(crate) mod failover;
 pub(crate) mod folders;
 pub(crate) mod group;
-pub(crate) mod handover;
 pub(crate) mod history;
 pub(crate) mod history_status;
+pub(crate) mod holders;
 pub(crate) mod images;
 pub(crate) mod instances;
 mod labels;

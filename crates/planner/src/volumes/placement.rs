@@ -11,12 +11,12 @@ use swarm_types::fault::{TaskFault, Tie, VolumeFault};
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
-use swarm_types::{Change, ClusterTime, IdSource, Node, NodeId, Service, Task, Template, Volume};
+use swarm_types::{Change, IdSource, Node, NodeId, Service, Task, Template, Volume};
 
 use super::creation::new_volume;
 use super::locate::locate;
 use super::status::unavailable;
-use super::writers::Data;
+use super::writers::storage_of_task;
 use super::{folders, group};
 use crate::bindings::NewBindings;
 use crate::constraint::Constraints;
@@ -69,8 +69,7 @@ impl TaskVolumes {
     ) -> Option<NodeId> {
         let service =
             template.service.filter(|_| !self.mounts.is_empty() || has_folders(template))?;
-        let has_run = |task: &&std::sync::Arc<Task>| task.ran_at != ClusterTime::default();
-        view.tasks_in_slot(&service, slot).filter(has_run).last()?.node
+        view.tasks_in_slot(&service, slot).filter(|it| it.has_run()).last()?.node
     }
 }
 
@@ -235,15 +234,15 @@ pub(crate) fn writes_same_copy(view: &Snapshot, new: &Task, old: &Task) -> bool 
     if new.node != old.node {
         return false;
     }
-    let written = |task: &Task| -> BTreeSet<Data> {
+    // Even a shared volume has one writer in each slot.
+    let volumes = |task: &Task| -> BTreeSet<String> {
         let Some(mounter) = Mounter::of_template(&task.template) else { return BTreeSet::new() };
-        let volumes =
-            if old.volumes.is_empty() { Vec::new() } else { mounter.in_slot(view, task.slot) };
-        let volumes =
-            volumes.into_iter().filter(|it| !it.read_only).map(|it| Data::Volume(it.name));
-        volumes.chain(mounter.untracked_writes(task.slot).map(|(data, _)| data)).collect()
+        let mounts = mounter.in_slot(view, task.slot).into_iter();
+        mounts.filter(|it| !it.read_only).map(|it| it.name).collect()
     };
-    !written(new).is_disjoint(&written(old))
+    let theirs = storage_of_task(view, old);
+    !old.volumes.is_empty() && !volumes(new).is_disjoint(&volumes(old))
+        || storage_of_task(view, new).iter().any(|own| theirs.iter().any(|it| own.overlaps(it)))
 }
 
 fn is_single(volume: &Volume) -> bool {

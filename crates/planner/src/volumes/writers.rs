@@ -4,15 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use swarm_state::Snapshot;
 use swarm_types::object::folder::HostFolder;
+use swarm_types::object::storage::Storage;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
-use swarm_types::{Deployment, Service, ServiceId, ServiceKind};
+use swarm_types::{Deployment, Service, ServiceId, ServiceKind, Task};
 
 use super::creation::initial_scope;
 use super::members::slot_numbers;
@@ -130,6 +131,33 @@ pub(crate) struct Write {
     pub(crate) targets: BTreeSet<String>,
 }
 
+impl Write {
+    /// The files behind each of the targets.
+    pub(super) fn storage(&self, service: &Service, data: &Data) -> Vec<Storage> {
+        let mounter = Mounter::of_service(service);
+        self.targets.iter().map(|target| mounter.storage(data, target, self.slot)).collect()
+    }
+}
+
+/// The files to which the current spec writes, unless they are declared shared.
+pub(super) fn storage_of_service(view: &Snapshot, service: &Service) -> Vec<Storage> {
+    let all = written(view, service.id, &service.spec);
+    all.iter().flat_map(|(data, write)| write.storage(service, data)).collect()
+}
+
+/// The files to which a task writes, unless they are declared shared.
+pub(crate) fn storage_of_task(view: &Snapshot, task: &Task) -> Vec<Storage> {
+    // A new declaration replaces no task, so the template may lack it.
+    let current =
+        task.service().and_then(|id| view.service(&id)).filter(|it| task.is_up_to_date(it));
+    let mounter = current.map(|it| Mounter::of_service(it));
+    let Some(mounter) = mounter.or_else(|| Mounter::of_template(&task.template)) else {
+        return Vec::new();
+    };
+    let writes = mounter.writes(view, task.slot);
+    writes.iter().map(|(data, target)| mounter.storage(data, target, task.slot)).collect()
+}
+
 /// The data to which a spec writes. Data that the user has declared shared is left out.
 pub(crate) fn written(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeMap<Data, Write> {
     written_in(view, id, spec, slot_numbers(view, id, spec, concurrency(spec).unwrap_or(1)))
@@ -144,21 +172,11 @@ pub(crate) fn written_in(
 ) -> BTreeMap<Data, Write> {
     let mounter = Mounter::of_spec(id, spec);
     let tasks = concurrency(spec).unwrap_or(1);
-    let is_shared = |mount: &TrackedMount| {
-        let policy =
-            view.volume_by_name(&mount.name).map_or(&mount.fields.policy, |it| it.policy());
-        policy.is_shared || spec.annotations.fields.shares_folder(&mount.target)
-    };
     let mut all = BTreeMap::<Data, Write>::new();
-    let has_volumes = mounter.may_have_volumes(view);
     for (index, slot) in slots.into_iter().enumerate() {
         let mut in_slot = BTreeMap::<Data, BTreeSet<String>>::new();
-        let tracked = if has_volumes { mounter.in_slot(view, slot) } else { Vec::new() };
-        for mount in tracked.into_iter().filter(|it| !it.read_only && !is_shared(it)) {
-            in_slot.entry(Data::Volume(mount.name)).or_default().insert(mount.target);
-        }
-        for (data, mount) in mounter.untracked_writes(slot) {
-            in_slot.entry(data).or_default().insert(mount.target.clone());
+        for (data, target) in mounter.writes(view, slot) {
+            in_slot.entry(data).or_default().insert(target);
         }
         let known = all.len();
         for (data, targets) in in_slot {
@@ -173,6 +191,41 @@ pub(crate) fn written_in(
 }
 
 impl<'s> Mounter<'s> {
+    /// The data to which a slot writes, with the targets of the mounts, unless the user has declared it shared.
+    fn writes(self, view: &Snapshot, slot: u64) -> Vec<(Data, String)> {
+        let is_shared = |mount: &TrackedMount| {
+            let policy =
+                view.volume_by_name(&mount.name).map_or(&mount.fields.policy, |it| it.policy());
+            policy.is_shared || self.annotations.fields.shares_folder(&mount.target)
+        };
+        let mut tracked =
+            if self.may_have_volumes(view) { self.in_slot(view, slot) } else { Vec::new() };
+        tracked.retain(|it| !it.read_only && !is_shared(it));
+        let tracked = tracked.into_iter().map(|it| (Data::Volume(it.name), it.target));
+        let untracked = self.untracked_writes(slot).map(|(data, it)| (data, it.target.clone()));
+        tracked.chain(untracked).collect()
+    }
+
+    /// The files behind the mount of `data` at `target`.
+    pub(super) fn storage(self, data: &Data, target: &str, slot: u64) -> Storage {
+        let volume = match data {
+            Data::Path(path) => {
+                return Storage { path: path.display().to_string(), ..Storage::default() };
+            }
+            Data::Volume(name) | Data::Unmanaged(name) => name.clone(),
+        };
+        let mut storage = Storage { volume, ..Storage::default() };
+        let Some(mount) = self.mount_at(target) else { return storage };
+        storage.subpath = mount.volume.as_ref().map(|it| it.subpath.clone()).unwrap_or_default();
+        if let Some(device) = driver_option(mount, "device").and_then(|it| self.fill(it, slot)) {
+            let mut settings = driver_option(mount, "o").unwrap_or_default().split(',');
+            let address = settings.find_map(|it| it.strip_prefix("addr=")).unwrap_or_default();
+            storage.server = HostFolder::of(mount).is_none().then(|| address.to_owned());
+            storage.path = Path::new(&device).join(&storage.subpath).display().to_string();
+        }
+        storage
+    }
+
     /// The untracked data to which a slot writes, unless the user has declared it shared.
     pub(crate) fn untracked_writes(self, slot: u64) -> impl Iterator<Item = (Data, &'s Mount)> {
         let mounts = self.task.container().into_iter().flat_map(|it| &it.mounts);
@@ -193,6 +246,16 @@ impl<'s> Mounter<'s> {
             };
             Some((Data::at(mount, &source)?, mount))
         })
+    }
+}
+
+/// Whether a task writes, or may start to. On a lost node it no longer counts once it has the order to stop:
+/// only a lease can end that wait.
+pub(super) fn may_write(view: &Snapshot, task: &Task) -> bool {
+    if task.wanted() {
+        !task.status.state.is_terminal()
+    } else {
+        task.may_run() && !view.is_lost(task)
     }
 }
 

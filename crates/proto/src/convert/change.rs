@@ -117,6 +117,8 @@ changes! {
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }
         DecideKind DecideKind "decide_kind" { service: id, kind: word }
+        HoldStorage ServiceStorage "hold_storage" { service: id, storage: list }
+        ReleaseStorage ServiceStorage "release_storage" { service: id, storage: list }
         UseVersion UseVersion "use_version" { service: id, version: need }
         DeferRemoval DeferRemoval "defer_removal" { service: id, removal: boxed }
         SetRunState SetRunState "set_run_state" { service: id, state: word }

@@ -13,7 +13,7 @@ use swarm_types::spec::service::{
 };
 use swarm_types::{Service, ServiceKind};
 
-use crate::codec::{id, ids, maybe, mirror, need, time, word, words};
+use crate::codec::{id, ids, list, maybe, mirror, need, time, word, words};
 use crate::v1::service_mode as wire;
 use crate::{DecodeError, v1};
 
@@ -97,6 +97,7 @@ impl From<&Service> for v1::Service {
             job: maybe::enc(&it.job),
             deployer: it.deployer.clone(),
             predecessors: ids::enc(&it.predecessors),
+            holds: list::enc(&it.holds),
             removal: maybe::enc(&it.removal),
             run_state: word::enc(&it.run_state),
             started_at_ns: time::enc(&it.started_at),
@@ -125,6 +126,7 @@ impl TryFrom<v1::Service> for Service {
             job: maybe::dec(it.job, "job")?,
             deployer: it.deployer,
             predecessors: ids::dec(it.predecessors, "predecessors")?,
+            holds: list::dec(it.holds, "holds")?,
             removal: maybe::dec(it.removal, "removal")?,
             run_state: word::dec(it.run_state, "run_state")?,
             started_at: time::dec(it.started_at_ns, "started_at_ns")?,

@@ -5,6 +5,7 @@ use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::pool::{HistoryShortfall, PoolReport};
 use swarm_types::object::space::{HolderKind, SpaceHolder};
+use swarm_types::object::storage::Storage;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
@@ -94,6 +95,7 @@ mirror!(FolderTie {
     known_as: same,
     formerly_known_as: same
 });
+mirror!(Storage { volume: same, subpath: same, path: same, server: same });
 mirror!(HostFolder { path: same, target: same, is_writable: same, is_device: same });
 
 impl From<&CurrentCopy> for v1::CurrentCopy {

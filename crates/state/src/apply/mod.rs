@@ -355,6 +355,12 @@ impl Txn {
             Change::SetUpdateStatus(id, status) => self.set_update_status(*id, status),
             Change::SetJobStatus(id, status) => self.set_job_status(*id, *status),
             Change::DecideKind(id, kind) => self.decide_kind(*id, *kind),
+            Change::HoldStorage(id, storage) => {
+                self.edit_holds(*id, |it| it.extend(storage.clone()))
+            }
+            Change::ReleaseStorage(id, storage) => {
+                self.edit_holds(*id, |all| all.retain(|it| !storage.contains(it)))
+            }
             Change::UseVersion(id, version) => self.use_version(*id, *version),
             Change::SetEndpoint(id, endpoint) => self.set_endpoint(*id, endpoint),
             Change::CreateTask(_)

@@ -1,10 +1,12 @@
 //! Services. Users write the spec, and the planner writes the rest of the object.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarm_types::object::job::{Gaps, JobStatus};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::{Endpoint, PendingRemoval, RunState, UpdateStatus};
+use swarm_types::object::storage::Storage;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
@@ -28,7 +30,8 @@ impl Txn {
             }
         });
         let deployer = self.deployer.as_ref().unwrap_or(&service.deployer).clone();
-        let mut service = Service { revisions: Vec::new(), job, deployer, ..service.clone() };
+        let mut service =
+            Service { revisions: Vec::new(), holds: Vec::new(), job, deployer, ..service.clone() };
         let first = self.next_revision(&service, &service.spec, RevisionKind::Release);
         service.revisions.push(first);
         self.create(service)
@@ -214,6 +217,23 @@ impl Txn {
             current.update = Some(status.clone());
         }
         self.update(service, Writer::Planner)
+    }
+
+    /// The write is no decision about the service, so the other groups of the same plan still apply.
+    pub(super) fn edit_holds(
+        &mut self,
+        id: ServiceId,
+        edit: impl FnOnce(&mut BTreeSet<Storage>),
+    ) -> Result<(), Refusal> {
+        let Some(old) = self.tables.services.get(&id) else { return Ok(()) };
+        let mut holds = BTreeSet::from_iter(old.holds.iter().cloned());
+        edit(&mut holds);
+        let holds = Vec::from_iter(holds);
+        if holds == old.holds {
+            return Ok(());
+        }
+        let service = Service { holds, ..(**old).clone() };
+        self.update(service, Writer::Report)
     }
 
     pub(super) fn set_endpoint(

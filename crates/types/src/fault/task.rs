@@ -160,9 +160,9 @@ faults! {
         /// A sidecar, such as that of `swarm debug`, joins one particular task, which isn't running.
         TargetNotRunning "target_not_running" { task: TaskId, service: String }
             => format!("task {task} of service {service} does not run");
-        /// A volume passes from one service to another, and the old service's tasks still write to it.
-        AwaitsHandover "awaits_handover" { service: String, volume: String }
-            => format!("waiting for the old tasks of service {service} to leave volume {volume}");
+        /// A volume or host folder passes from one service to another, and the old service still holds it.
+        AwaitsHandover "awaits_handover" { service: String, data: String }
+            => format!("waiting for the old tasks of service {service} to leave {data}");
         /// A job's run hadn't started when its stack was rolled back.
         RunCancelled "run_cancelled" { stack: String, service: String }
             => format!("not started, because stack {stack} was rolled back"),

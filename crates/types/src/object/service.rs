@@ -6,6 +6,7 @@ use super::Meta;
 use super::job::JobStatus;
 use super::kind::ServiceKind;
 use super::revision::Revision;
+use super::storage::Storage;
 use crate::fault::RolloutFault;
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
 use crate::{ClusterTime, NetworkId, Origin, ServiceId, Timestamp};
@@ -44,6 +45,9 @@ pub struct Service {
     /// The services whose routes or published ports it took over when a deployment created it and removed
     /// them. Their tasks get its requests until it is ready.
     pub predecessors: Vec<ServiceId>,
+    /// The unshared storage to which its tasks may write, also those of an earlier spec; sorted. The planner
+    /// adds storage before the first task gets it, and removes it when the service has left it.
+    pub holds: Vec<Storage>,
     /// Set while the service outlasts the removal of its stack. Nothing clears it.
     pub removal: Option<PendingRemoval>,
     /// Whether a user has stopped it with its stack.
@@ -103,6 +107,7 @@ impl Service {
             job: None,
             deployer,
             predecessors: Vec::new(),
+            holds: Vec::new(),
             removal: None,
             run_state: RunState::Started,
             started_at: ClusterTime::default(),

@@ -310,14 +310,66 @@ fn later_change_does_not_bring_two_stacks_together() {
 }
 
 #[test]
-fn task_that_an_update_has_not_replaced_still_counts() {
+fn new_writer_waits_for_a_task_that_an_update_has_not_replaced() {
+    for (former, new, node, waits) in [
+        ("/srv/pg", "/srv/pg", 0, true),
+        ("/srv/pg", "/srv/pg/data", 0, true),
+        ("/srv/pg", "own device=/srv/pg", 0, true),
+        ("s_pg nfs=nas:/pg", "t_pg nfs=nas:/pg", 1, true),
+        ("/srv/pg", "/srv/pg", 1, false),
+        ("/srv/pg", "/srv/pg ro", 0, false),
+        ("/srv/pg folders=/data", "/srv/pg", 0, false),
+    ] {
+        let (mut rig, nodes) = running("db:1", former);
+        rig.submit(&project("s", "db:missing", "/srv/new"), on(nodes[0]));
+        rig.pass(5);
+
+        rig.submit(&project("t", "db:2", new), on(nodes[node]));
+        rig.pass(10);
+
+        assert_eq!(rig.started("db:2").is_empty(), waits, "{former}, {new}");
+        rig.update("s_db", |it| container(it).image = "db:3".to_owned());
+        rig.pass(30);
+        assert_eq!(rig.running(), ["db:2", "db:3"], "{former}, {new}");
+    }
+}
+
+#[test]
+fn successor_on_a_file_server_waits_for_the_end_of_a_stopping_task() {
+    for is_removed in [false, true] {
+        let (mut rig, nodes) = running("db:1", "pg nfs=nas:/pg");
+        let old = rig.world.wanted_in(rig.service("s_db").id, 1).id;
+        let mut files = project("s", "db:1", "pg nfs=nas:/pg replicas=0");
+        let mut new = project("s", "db:2", "pg nfs=nas:/pg").services.remove(0);
+        new.spec.annotations.name = "s_new".to_owned();
+        files.services.truncate(usize::from(!is_removed));
+        files.services.push(new);
+        let state = |rig: &Rig| rig.world.wanted_in(rig.service("s_new").id, 1).status.state;
+
+        rig.submit(&files, on(nodes[0]));
+        rig.world.settle();
+        assert_eq!(state(&rig), TaskState::New, "{is_removed}");
+
+        rig.world.report(old, TaskState::Shutdown);
+        rig.pass(10);
+        assert_eq!(rig.running(), ["db:2"], "{is_removed}");
+    }
+}
+
+#[test]
+fn service_holds_only_the_storage_that_it_has_not_left() {
     let (mut rig, nodes) = running("db:1", "/srv/pg");
+    let held =
+        |rig: &Rig| Vec::from_iter(rig.service("s_db").holds.iter().map(|it| it.to_string()));
+    assert_eq!(held(&rig), ["/srv/pg"]);
+
     rig.submit(&project("s", "db:missing", "/srv/new"), on(nodes[0]));
     rig.pass(5);
+    assert_eq!(held(&rig), ["/srv/new", "/srv/pg"]);
 
-    let plan = rig.plan(&project("t", "db:1", "/srv/pg"), on(nodes[0]));
-
-    assert_eq!(verdict(&plan), "refused");
+    rig.update("s_db", |it| container(it).image = "db:2".to_owned());
+    rig.pass(30);
+    assert_eq!(held(&rig), ["/srv/new"]);
 }
 
 #[test]

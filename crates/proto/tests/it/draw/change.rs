@@ -106,6 +106,8 @@ cases! {
         |from| Change::SetRunState(from.draw(), from.draw()),
         |from| Change::OrderImage(from.draw()),
         |from| Change::SetUpdateStatus(from.draw(), from.draw()),
+        |from| Change::HoldStorage(from.draw(), from.draw()),
+        |from| Change::ReleaseStorage(from.draw(), from.draw()),
         |from| Change::DecideKind(from.draw(), from.draw()),
         |from| Change::SetJobStatus(from.draw(), from.draw()),
         |from| Change::UseVersion(from.draw(), from.draw()),

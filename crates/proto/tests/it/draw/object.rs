@@ -19,6 +19,7 @@ use swarm_types::object::pool::{HistoryShortfall, PoolReport};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::*;
 use swarm_types::object::space::{HolderKind, SpaceHolder};
+use swarm_types::object::storage::Storage;
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
@@ -102,8 +103,9 @@ fields! {
     NodeAttachment { network, address }
     Service {
         id, meta, spec, kind, is_awaited, revisions, endpoint, job, deployer, predecessors, removal,
-        run_state, started_at
+        run_state, started_at, holds
     }
+    Storage { volume, subpath, path, server }
     PendingRemoval { after, deadline, origin }
     Revision {
         number, kind, spec, spec_version, scales, author, index, created_at, image_order, rollback_target,

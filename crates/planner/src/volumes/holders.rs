@@ -1,0 +1,217 @@
+//! Passes a volume or host folder from one service to another.
+//!
+//! Admission compares specs, but a slow or paused update keeps tasks of the old spec. So each service records
+//! the storage that it [holds](Service::holds). A successor becomes a holder once the former one has no task
+//! there and no paused update. The same group ends the former holding, after which the old spec gets no task.
+//!
+//! The record goes with a removed service. Its tasks stop at once, and their node delays the successor. Only on a
+//! file server does the successor wait for them here.
+
+use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
+use swarm_types::object::service::UpdateState;
+use swarm_types::object::storage::Storage;
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::spec::Annotations;
+use swarm_types::{Change, ObjectId, Reason, Service, Task};
+
+use super::folders::may_run_on;
+use super::writers::{may_write, storage_of_service, storage_of_task};
+use crate::mounts::{Mounter, concurrency, was_created_with_options};
+use crate::plan_builder::{PlanBuilder, UnmetDependency};
+
+/// Brings the service's record up to date. Call it before its tasks are planned: the groups of a plan apply in
+/// order.
+pub(crate) fn record(builder: &mut PlanBuilder<'_>, service: &Service) {
+    let view = builder.view;
+    let is_held_back = builder.held_back(service.id).is_some();
+    // A service that only waits in a release still replaces a task that crashes.
+    let may_get_task = !is_held_back
+        || builder.waits_in_release(service.id) && awaited_holder(view, service).is_none();
+    if !may_get_task {
+        return;
+    }
+    let wanted = wanted(view, service);
+    let mut changes = Vec::new();
+    let new = Vec::from_iter(wanted.iter().filter(|it| !service.holds.contains(it)).cloned());
+    for storage in &new {
+        for former in former_holders(view, service, storage) {
+            let lost = former.service.holds.iter().filter(|it| it.overlaps(storage)).cloned();
+            changes.push(Change::ReleaseStorage(former.service.id, lost.collect()));
+        }
+    }
+    if !new.is_empty() {
+        changes.push(Change::HoldStorage(service.id, new));
+    }
+    // An update that waits or pauses replaces tasks with their old spec.
+    if !is_held_back && !service.is_updating() && !service.is_paused() {
+        let is_left = |it: &&Storage| {
+            !wanted.contains(it) && !tasks_on(view, service, it).any(|it| may_write(view, it))
+        };
+        let left = Vec::from_iter(service.holds.iter().filter(is_left).cloned());
+        if !left.is_empty() {
+            changes.push(Change::ReleaseStorage(service.id, left));
+        }
+    }
+    if !changes.is_empty() {
+        builder.decide(Reason::VolumeMounted, ObjectId::Service(service.id), Vec::new(), changes);
+    }
+}
+
+/// The former holder for which `service` must wait before it takes new storage.
+pub(crate) fn awaited_holder(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
+    lacking(view, service).into_iter().find_map(|storage| {
+        let holders = former_holders(view, service, &storage);
+        let former =
+            holders.iter().find(|it| it.stays(view)).map(|it| &it.service.spec.annotations);
+        let name = former.or_else(|| removed_writer(view, &storage))?.name.clone();
+        let fault = TaskFault::AwaitsHandover { service: name.clone(), data: storage.to_string() };
+        Some(UnmetDependency { service: name, fault, is_of_release: false })
+    })
+}
+
+/// A removed service whose task still writes to this storage on a file server, perhaps from another node.
+fn removed_writer<'v>(view: &'v Snapshot, storage: &Storage) -> Option<&'v Annotations> {
+    if storage.server.is_none() && !was_created_with_options(view, &storage.volume) {
+        return None;
+    }
+    let task = view.tasks().find(|task| {
+        task.service().is_some_and(|id| view.service(&id).is_none())
+            && may_write(view, task)
+            && storage_of_task(view, task).iter().any(|it| it.overlaps(storage))
+    })?;
+    Some(&task.template.service_annotations)
+}
+
+/// Whether the storage of an old task still allows another task with the same spec.
+pub(crate) fn allows_old_spec(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    let is_holder = given_up(view, service, task).iter().all(|it| service.holds.contains(it));
+    // A successor waits for a paused update. Otherwise it comes first, because both may wait for each other.
+    is_holder && (has_paused_update(service) || !has_successor(view, service, task))
+}
+
+/// Whether another service is waiting to take the storage of an old task.
+pub(crate) fn has_successor(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    given_up(view, service, task).iter().any(|storage| {
+        let mut others = if storage.path.is_empty() {
+            view.possible_users(&storage.volume)
+        } else {
+            view.services().map(AsRef::as_ref).collect()
+        };
+        others.retain(|it| it.id != service.id);
+        others.into_iter().any(|other| {
+            let lacking = lacking(view, other);
+            lacking.iter().any(|it| it.overlaps(storage) && can_reach(view, other, it, task))
+        })
+    })
+}
+
+/// A service that holds some storage only for an earlier spec, or for slots that it no longer has.
+struct FormerHolder<'v> {
+    service: &'v Service,
+    /// Its tasks on that storage, also those that have ended.
+    tasks: Vec<&'v Task>,
+}
+
+impl FormerHolder<'_> {
+    /// Whether it has a task there, or may get one: a paused update replaces tasks with their old spec.
+    fn stays(&self, view: &Snapshot) -> bool {
+        let may_return = has_paused_update(self.service)
+            && concurrency(&self.service.spec) != Some(0)
+            && self.tasks.iter().any(|it| has_previous_spec(self.service, it));
+        may_return || self.tasks.iter().any(|it| may_write(view, it))
+    }
+}
+
+/// The state has no index of holders, but only a service that lacks some storage reads them all.
+fn former_holders<'v>(
+    view: &'v Snapshot,
+    successor: &Service,
+    storage: &Storage,
+) -> Vec<FormerHolder<'v>> {
+    let mut found = Vec::new();
+    for service in view.services().filter(|it| it.id != successor.id) {
+        // Services whose current specs both have the storage write side by side, as admission has allowed.
+        if service.holds.iter().any(|it| it.overlaps(storage))
+            && !wanted(view, service).iter().any(|it| it.overlaps(storage))
+        {
+            let mut tasks = Vec::from_iter(tasks_on(view, service, storage));
+            let is_known = !tasks.is_empty();
+            tasks.retain(|it| can_reach(view, successor, storage, it));
+            let is_on_other_node = is_known && tasks.is_empty();
+            if !is_on_other_node {
+                found.push(FormerHolder { service, tasks });
+            }
+        }
+    }
+    found
+}
+
+/// The tasks of the service that mount the storage, also those that have ended.
+fn tasks_on<'v>(
+    view: &'v Snapshot,
+    service: &Service,
+    storage: &Storage,
+) -> impl Iterator<Item = &'v Task> {
+    let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
+    tasks.filter(move |task: &&Task| {
+        storage_of_task(view, task).iter().any(|it| it.overlaps(storage))
+    })
+}
+
+/// False if the storage is a path of a host, and the task is on a node that `service` cannot use.
+fn can_reach(view: &Snapshot, service: &Service, storage: &Storage, task: &Task) -> bool {
+    let node = task.node.and_then(|id| view.node(&id));
+    !storage.is_on_host() || node.is_none_or(|node| may_run_on(view, service)(node))
+}
+
+/// The storage of a task that the current spec of its service doesn't have.
+fn given_up(view: &Snapshot, service: &Service, task: &Task) -> Vec<Storage> {
+    let mut all = storage_of_task(view, task);
+    all.retain(|it| has_one_copy(view, it));
+    if !all.is_empty() {
+        let wanted = wanted(view, service);
+        all.retain(|old| !wanted.iter().any(|it| it.overlaps(old)));
+    }
+    all
+}
+
+/// The storage of the current spec that the service doesn't hold yet.
+fn lacking(view: &Snapshot, service: &Service) -> Vec<Storage> {
+    let mut all = wanted(view, service);
+    all.retain(|it| !service.holds.contains(it));
+    all
+}
+
+/// The storage that the current spec needs.
+fn wanted(view: &Snapshot, service: &Service) -> Vec<Storage> {
+    let has_mounts = service.spec.task.container().is_some_and(|it| !it.mounts.is_empty());
+    if !has_mounts && !Mounter::of_service(service).may_have_volumes(view) {
+        return Vec::new();
+    }
+    let mut all = storage_of_service(view, service);
+    all.retain(|it| has_one_copy(view, it));
+    all
+}
+
+/// False for a `per-node` volume, which is usually a cache. Each node still delays a task on its own copy.
+fn has_one_copy(view: &Snapshot, storage: &Storage) -> bool {
+    let volume = view.volume_by_name(&storage.volume);
+    !storage.path.is_empty()
+        || volume.is_none_or(|it| it.scope == VolumeScope::Single)
+        || was_created_with_options(view, &storage.volume)
+}
+
+/// Whether the task has the spec to which its service would roll back. Only that old spec can get new tasks.
+pub(crate) fn has_previous_spec(service: &Service, task: &Task) -> bool {
+    service.rollback_target().is_some_and(|previous| {
+        previous.spec_version == task.spec_version()
+            || task.template.is_rotated_in(&previous.spec)
+            || *previous.spec.task_spec() == task.template.spec
+                && previous.spec.endpoint == task.template.endpoint
+    })
+}
+
+fn has_paused_update(service: &Service) -> bool {
+    service.update_state() == Some(UpdateState::Paused)
+}
