@@ -248,7 +248,7 @@ impl<'v> Moment<'v> {
     fn awaited_point(&self, service: &Service, revision: &Revision, taken_at: Timestamp) -> bool {
         let has_run = |task: &Task| {
             task.spec_version() == revision.spec_version
-                && task.ran_at != ClusterTime::default()
+                && task.has_run()
                 && task.meta.wall_time(task.ran_at) <= taken_at
                 && task.meta.created_at >= revision.created_at
         };

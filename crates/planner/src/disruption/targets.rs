@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::spec::sidecar::MAX_CHAIN;
-use swarm_types::{Change, ClusterTime, Reason, Service, Task, TaskState, Volume};
+use swarm_types::{Change, Reason, Service, Task, TaskState, Volume};
 
 use super::members::{freezes, has_budget, runs, volumes_of};
 use crate::mounts::Mounter;
@@ -117,7 +117,7 @@ fn stopped<'v>(view: &'v Snapshot, task: &Task, reason: Reason) -> Vec<Target<'v
         let mounter = Mounter::of_service(service);
         let is_repair = !ended.status.is_healthy()
             && matches!(reason, Paused | Restarted | Superseded | Updated)
-            && (ended.ran_at == ClusterTime::default()
+            && (!ended.has_run()
                 || ended
                     .volumes
                     .iter()

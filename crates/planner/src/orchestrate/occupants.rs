@@ -5,7 +5,7 @@
 
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
-use swarm_types::{ClusterTime, Expect, Reason, Task, TaskState};
+use swarm_types::{Expect, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
 use crate::plan_builder::PlanBuilder;
@@ -84,7 +84,7 @@ pub(super) struct Outgoing<'t> {
 impl Outgoing<'_> {
     /// True if the task never served, so that stopping it affects no client.
     pub(super) fn is_idle(&self) -> bool {
-        self.task.ran_at == ClusterTime::default()
+        !self.task.has_run()
     }
 
     /// True if the task may have clients.

@@ -325,7 +325,7 @@ pub(super) fn is_busy(
 /// by itself, `new` is a restart.
 fn last_served<'t>(builder: &PlanBuilder<'_>, slot: &Slot<'t>, new: &Task) -> Option<&'t Task> {
     let earlier = slot.tasks.iter().copied().take_while(|task| task.id != new.id);
-    let served = earlier.filter(|task| task.ran_at != ClusterTime::default());
+    let served = earlier.filter(|task| task.has_run());
     let is_there =
         |task: &Task| task.may_run() && task.node.is_some_and(|node| !builder.is_down(node));
     // Prefer the task that was stopped for `new`: a failed successor may have started later than it.
@@ -369,7 +369,7 @@ pub(crate) fn retained_tasks(service: &Service, slot: &[&Task]) -> [Option<TaskI
     if !service.is_updating() {
         return [None; 3];
     }
-    let served = slot.iter().filter(|task| task.ran_at != ClusterTime::default());
+    let served = slot.iter().filter(|task| task.has_run());
     let served = served.max_by_key(|task| task.status.applied_at).map(|task| task.id);
     let dirty = |task: &&Task| task.template.difference(service) != SpecDiff::Nothing;
     let Some(old) = slot.iter().rposition(dirty) else { return [None, None, served] };

@@ -78,8 +78,7 @@ fn has_gap(view: &Snapshot, service: &Service) -> bool {
     assigned.filter_map(|it| it.node).any(|node| {
         let tasks = || view.tasks_of_service_on_node(&service.id, &node);
         let serves = tasks().any(|it| it.wanted() && it.status.is_healthy());
-        let had_proxy =
-            tasks().any(|it| !it.is_up_to_date(service) && it.ran_at != ClusterTime::default());
+        let had_proxy = tasks().any(|it| !it.is_up_to_date(service) && it.has_run());
         !serves && (had_proxy || works_nowhere)
     })
 }

@@ -149,7 +149,7 @@ pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
 
 /// True for a task that the planner stopped before it ran.
 pub(crate) fn was_cancelled(task: &Task) -> bool {
-    let is_unused = !task.ended_by_itself() && task.ran_at == ClusterTime::default();
+    let is_unused = !task.ended_by_itself() && !task.has_run();
     !task.wanted() && is_unused && !is_restarted(task) && !task.was_interrupted()
 }
 

@@ -12,7 +12,7 @@ use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{ClusterTime, Node, NodeId, Service, Task, TaskState, Template};
+use swarm_types::{Node, NodeId, Service, Task, TaskState, Template};
 
 use super::members::slot_numbers;
 use crate::bindings::{NewBindings, binding, use_of};
@@ -190,7 +190,7 @@ fn last_node<'v>(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<&'v Node> {
     let is_same =
         |it: HostFolder| it.is_writable && user.folders.iter().any(|own| own.overlaps(&it));
     let tasks = view.tasks_of_service(&view.service_by_name(user.service)?.id).filter(|task| {
-        (task.may_run() || task.ran_at != ClusterTime::default())
+        (task.may_run() || task.has_run())
             && task.desired != TaskState::Remove
             && HostFolder::all(task.spec()).any(is_same)
     });
@@ -353,7 +353,7 @@ pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<String> {
         return Some(fault.to_fault().advice);
     }
     let tasks = view.tasks_of_service(&service.id);
-    let last = tasks.filter(|it| it.status.fault.is_some() || it.ran_at != ClusterTime::default());
+    let last = tasks.filter(|it| it.status.fault.is_some() || it.has_run());
     let last = last.max_by_key(|it| it.meta.created_at).filter(|it| it.needs_folders)?;
     let Some(TaskFault::BindSourceMissing { path }) = &last.status.fault else { return None };
     let missing = HostFolder::all(last.spec()).find(|it| Path::new(&it.path) == Path::new(path))?;

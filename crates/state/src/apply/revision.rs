@@ -9,7 +9,7 @@ use std::sync::Arc;
 use swarm_types::object::revision::{MAX_REVISIONS, Revision, RevisionKind};
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{ClusterTime, Refusal, Service, ServiceKind};
+use swarm_types::{Refusal, Service, ServiceKind};
 
 use super::{Txn, Writer, invalid};
 
@@ -103,7 +103,7 @@ impl Txn {
     /// Only the newest task that ran counts, because an earlier release may have had the same spec.
     fn has_run(&self, service: &Service) -> bool {
         let tasks = self.tables.tasks.at_rows(self.tables.in_slots(service.id, 0, u64::MAX));
-        let ran = tasks.filter(|task| task.ran_at != ClusterTime::default());
+        let ran = tasks.filter(|task| task.has_run());
         let newest = ran.max_by_key(|task| task.meta.spec_version);
         newest.is_some_and(|task| task.is_up_to_date(service))
     }

@@ -306,7 +306,7 @@ impl Task {
             Rejected => false,
             _ if self.may_run() => self.wanted() && self.desired > Ready,
             _ if self.status.interruption == Some(Interruption::Lost) => true,
-            _ => had_process || self.ran_at != ClusterTime::default(),
+            _ => had_process || self.has_run(),
         }
     }
 

@@ -7,7 +7,7 @@ use swarm_client::{NodeVerdict, Verdict};
 use swarm_types::convergence::reasons;
 use swarm_types::image::familiar;
 use swarm_types::text::short_id;
-use swarm_types::{ClusterTime, NodeId, ServiceId, Task, TaskId, TaskState};
+use swarm_types::{NodeId, ServiceId, Task, TaskId, TaskState};
 
 use super::layout::Page;
 use super::parts::{self, Tone, badge, card, empty, fact, image, message, more, node_link, time};
@@ -143,7 +143,7 @@ pub(super) fn page(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
         (failures::last_output(cluster))
         (facts(cluster, task))
         (verdicts(&cluster.verdicts))
-        @if task.ran_at != ClusterTime::default() { (graphs(scene, Some(task))) }
+        @if task.has_run() { (graphs(scene, Some(task))) }
         (failures::list(cluster, &earlier))
     };
     Some(frame(cluster, task, body))
