@@ -8,12 +8,13 @@
 //! - A folder above it was renamed, which leaves the ctime of the file unchanged.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::ops::RangeInclusive;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -80,7 +81,25 @@ pub(crate) async fn scan(
     since: Option<&Checkpoint>,
     margin: Duration,
 ) -> Result<Changes, Error> {
-    walk(source, Path::new(""), since.map(|since| Filter::new(since.clone(), margin))).await
+    let mut filter = since.map(|since| Filter::new(since.clone(), margin));
+    let has_changed = move |entry: &Entry| filter.as_mut().is_none_or(|it| it.has_changed(entry));
+    walk(source, Path::new(""), has_changed).await
+}
+
+/// Lists the regular files whose ctime lies within `period`, in seconds since the epoch.
+pub(crate) async fn last_changed_in(
+    source: &Path,
+    period: RangeInclusive<f64>,
+) -> Result<Changes, Error> {
+    walk(source, Path::new(""), move |entry| entry.is_file && period.contains(&entry.ctime)).await
+}
+
+/// Reads a list of [`Changes`] from its start.
+pub(crate) fn paths(
+    mut list: File,
+) -> io::Result<impl Iterator<Item = io::Result<PathBuf>> + Send + 'static> {
+    list.rewind()?;
+    Ok(BufReader::new(list).split(0).map(|path| Ok(OsString::from_vec(path?).into())))
 }
 
 /// Fails with [`Error::TrustedAttribute`] if a copy of `part` of `source` would lose one.
@@ -91,10 +110,14 @@ pub(crate) async fn check_attributes(source: &Path, part: &Path) -> Result<(), E
 /// As [`check_attributes`]. Returns the number of regular files, folders and links. Each hard link
 /// counts.
 pub(crate) async fn check_and_count(source: &Path, part: &Path) -> Result<u64, Error> {
-    Ok(walk(source, part, None).await?.count)
+    Ok(walk(source, part, |_| true).await?.count)
 }
 
-async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Changes, Error> {
+async fn walk(
+    source: &Path,
+    part: &Path,
+    is_listed: impl FnMut(&Entry) -> bool + Send + 'static,
+) -> Result<Changes, Error> {
     let mut command = Sandbox::default().read(source, "/volume").command("find")?;
     command.arg(Path::new("/volume").join(part));
     command.args(["-ignore_readdir_race", "-printf", r"%y %d %i %s %b %C@ %T@ ./%P\0"]);
@@ -102,7 +125,7 @@ async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Chan
     let stdout = process.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe.into());
     let output = stdout.and_then(|pipe| pipe.into_owned_fd()).map_err(Error::io(ACTION))?;
     let source = source.join(part);
-    let reader = blocking(ACTION, move || read_entries(&source, output.into(), filter));
+    let reader = blocking(ACTION, move || read_entries(&source, output.into(), is_listed));
     let (changes, exit) = tokio::try_join!(reader, process.wait())?;
     match exit.check(&[]) {
         Err(error) if changes.folders.is_empty() => Err(error),
@@ -110,7 +133,11 @@ async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Chan
     }
 }
 
-fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Result<Changes, Error> {
+fn read_entries(
+    source: &Path,
+    output: File,
+    mut is_listed: impl FnMut(&Entry) -> bool,
+) -> Result<Changes, Error> {
     let mut dense = List::default();
     let mut sparse = List::default();
     let mut folders = Folders::new();
@@ -127,7 +154,7 @@ fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Resu
                 folders.pop_last();
             }
         }
-        if filter.as_mut().is_none_or(|filter| filter.has_changed(&entry)) {
+        if is_listed(&entry) {
             refuse_trusted_attributes(
                 source,
                 Path::new(OsStr::from_bytes(entry.path)),
@@ -147,10 +174,10 @@ fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Resu
 
 /// Writes a list of [`Changes`].
 #[derive(Default)]
-struct List(Option<BufWriter<File>>);
+pub(crate) struct List(Option<BufWriter<File>>);
 
 impl List {
-    fn push(&mut self, path: &[u8]) -> io::Result<()> {
+    pub(crate) fn push(&mut self, path: &[u8]) -> io::Result<()> {
         let writer = match &mut self.0 {
             Some(writer) => writer,
             None => self.0.insert(BufWriter::new(tempfile::tempfile()?)),
@@ -159,7 +186,7 @@ impl List {
         writer.write_all(b"\0")
     }
 
-    fn into_file(self) -> Result<Option<File>, Error> {
+    pub(crate) fn into_file(self) -> Result<Option<File>, Error> {
         let file = self.0.map(BufWriter::into_inner).transpose();
         file.map_err(|error| Error::io(ACTION)(error.into_error()))
     }
@@ -181,6 +208,8 @@ fn refuse_trusted_attributes(source: &Path, path: &Path, names: &mut [u8]) -> Re
 /// A record of `find`. Times are in seconds since the epoch.
 struct Entry<'a> {
     is_folder: bool,
+    /// A regular file.
+    is_file: bool,
     /// A socket, a pipe or a device.
     is_special: bool,
     /// More than a sixteenth of the file is holes.
@@ -205,6 +234,7 @@ impl<'a> Entry<'a> {
         let mtime = text()?;
         Some(Self {
             is_folder: kind == "d",
+            is_file: kind == "f",
             is_special: !matches!(kind, "f" | "d" | "l"),
             is_sparse: kind == "f" && blocks.saturating_mul(512) < size - size / 16,
             depth: depth.parse().ok()?,

@@ -12,6 +12,8 @@
 #![warn(missing_docs)]
 
 pub mod archive;
+mod beneath;
+mod blocks;
 pub mod btrfs;
 mod cgroup;
 mod changes;
@@ -28,6 +30,7 @@ mod snapshot;
 mod space;
 mod trial;
 
+pub use blocks::copy_blocks;
 pub use cgroup::Writers;
 pub use error::Error;
 pub use freeze::{FreezeGate, Turn, frozen};

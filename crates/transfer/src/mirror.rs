@@ -1,16 +1,20 @@
 //! A consistent copy of a folder: copy while the writers run, then copy the rest while they do not.
 //!
 //! [`changes`] decides which files are compared by content, and [`rsync`](crate::rsync) runs the
-//! passes. The checkpoint advances only after a complete round, so a failed round can be repeated.
+//! passes. In a folder on this node, [`copy_blocks`] first updates the regular files, and rsync gets the rest.
+//! The checkpoint advances only after a complete round, so a failed round can be repeated.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::fs::File;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::changes::{self, Changes, Checkpoint, Timestamp};
+use crate::changes::{self, Changes, Checkpoint, List, Timestamp};
 use crate::process::blocking;
 use crate::rsync::Sender;
-use crate::{Destination, Error, Pass, Progress, Writers, sync};
+use crate::{Destination, Error, Pass, Progress, Writers, copy_blocks, sync};
 
 /// File systems round a ctime down, some to whole seconds.
 const CTIME_MARGIN: Duration = Duration::from_secs(2);
@@ -54,19 +58,21 @@ impl Mirror {
         self
     }
 
-    /// Copies at low priority while the writers run, and returns how long that took.
+    /// Copies while the writers run, and returns how long that took without its sync. rsync has a low
+    /// priority meanwhile.
     ///
-    /// Each further call copies what has changed since the previous one.
+    /// Each further call copies what has changed since the previous one. It does the same work as
+    /// [`Mirror::finish`], so its time is an estimate for that.
     ///
     /// # Errors
     ///
     /// The error of the destination or of a program, or [`Error::TrustedAttribute`]. Files that
     /// vanish or cannot be copied are skipped: [`Mirror::finish`] tries them again.
     pub async fn precopy(&mut self, writers: &Writers) -> Result<Duration, Error> {
-        let start = Instant::now();
         let synced_at = Timestamp::now();
         sync(&self.sender.source).await?;
-        let (changes, mapped) = self.scan(writers).await?;
+        let start = Instant::now();
+        let (mut changes, mapped) = self.scan(writers).await?;
         let is_complete = if matches!(self.baseline, Baseline::Empty) {
             self.baseline = Baseline::Unknown;
             // A file that this pass fails to copy is missing, and the final pass notices that.
@@ -75,6 +81,10 @@ impl Mirror {
         } else {
             // Delete first, so that a renamed folder does not need its space twice.
             self.sender.send(Pass::Delete, None).await?;
+            // Only rsync can keep to a rate.
+            if self.sender.rate_limit.is_none() {
+                self.update_locally(&mut changes).await?;
+            }
             self.update(Pass::Update, Pass::Replace, &changes).await? && changes.error.is_none()
         };
         if is_complete {
@@ -99,6 +109,7 @@ impl Mirror {
         if matches!(self.baseline, Baseline::Empty) {
             self.baseline = Baseline::Unknown;
         } else {
+            self.update_locally(&mut changes).await?;
             self.update(Pass::FinalUpdate, Pass::FinalReplace, &changes).await?;
         }
         self.sender.send(Pass::Final, None).await.map(drop)
@@ -114,6 +125,30 @@ impl Mirror {
         }
         let since = self.checkpoint.as_ref();
         Ok((changes::scan(&self.sender.source, since, self.ctime_margin).await?, mapped))
+    }
+
+    /// Copies the changed blocks to a folder on this node, and leaves only the other entries in the lists.
+    async fn update_locally(&self, changes: &mut Changes) -> Result<(), Error> {
+        let Some(target) = self.sender.destination.local_folder() else { return Ok(()) };
+        for list in [&mut changes.dense, &mut changes.sparse] {
+            if let Some(all) = list.take() {
+                *list = self.copy_listed(all, target).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the list of the skipped entries.
+    async fn copy_listed(&self, list: File, target: &Path) -> Result<Option<File>, Error> {
+        let paths = changes::paths(list).map_err(Error::io("read the list of files"))?;
+        let skipped = Arc::new(Mutex::new(List::default()));
+        let shared = Arc::clone(&skipped);
+        let on_skipped = move |path: &Path| {
+            shared.lock().unwrap_or_else(PoisonError::into_inner).push(path.as_os_str().as_bytes())
+        };
+        copy_blocks(&self.sender.source, target, paths, on_skipped, &self.sender.progress).await?;
+        let skipped = std::mem::take(&mut *skipped.lock().unwrap_or_else(PoisonError::into_inner));
+        skipped.into_file()
     }
 
     /// Returns whether all changed files that still exist were copied.

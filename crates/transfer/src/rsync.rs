@@ -130,6 +130,11 @@ pub trait Destination: Send + Sync {
     ///
     /// The stream must be closed when the receiver ends, after all of its output was delivered.
     fn receive(&self, pass: Pass, stream: DuplexStream) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// The folder, if it is on this node. Changed files are then updated without rsync.
+    fn local_folder(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// An existing folder on this node as a destination.
@@ -139,6 +144,10 @@ pub struct Folder(pub PathBuf);
 impl Destination for Folder {
     fn receive(&self, pass: Pass, stream: DuplexStream) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(receive(&self.0, pass, stream))
+    }
+
+    fn local_folder(&self) -> Option<&Path> {
+        Some(&self.0)
     }
 }
 

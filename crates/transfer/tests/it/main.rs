@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod archive;
+mod blocks;
 mod btrfs;
 mod fixture;
 mod freeze;

@@ -60,13 +60,19 @@ async fn mirror_keeps_all_attributes() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn mirror_copies_changes_that_keep_size_and_mtime() {
-    for case in ["finish", "precopy", "unknown"] {
+    let cases = ["finish", "precopy", "unknown"].into_iter();
+    for (case, is_local) in cases.flat_map(|case| [(case, true), (case, false)]) {
         let folders = Folders::new();
+        // Only rsync writes to a destination that hides its folder, as on another node.
+        let remote = || Hooked(Folder(folders.target.clone()), |_| Ok(()));
+        let new_mirror = |baseline| {
+            if is_local { folders.mirror(baseline) } else { folders.mirror_to(remote(), baseline) }
+        };
         CHANGES.iter().for_each(|(name, initial, _)| change(&folders.source, name, initial));
-        let mut mirror = folders.mirror(Baseline::Empty);
+        let mut mirror = new_mirror(Baseline::Empty);
         mirror.precopy(NO_WRITERS).await.unwrap();
         if case == "unknown" {
-            mirror = folders.mirror(Baseline::Unknown);
+            mirror = new_mirror(Baseline::Unknown);
         }
 
         CHANGES.iter().for_each(|(name, _, script)| change(&folders.source, name, script));
@@ -75,7 +81,7 @@ async fn mirror_copies_changes_that_keep_size_and_mtime() {
         }
         mirror.finish(NO_WRITERS).await.unwrap();
 
-        println!("case {case}");
+        println!("case {case}, local: {is_local}");
         folders.assert_equal();
     }
 }
