@@ -119,6 +119,16 @@ pub fn fork(snapshot: &Path, path: &Path) -> Result<(), Error> {
     })
 }
 
+/// Lets its only reader change a snapshot. It can no longer be sent, or be the parent of a stream.
+///
+/// # Errors
+///
+/// It is not a subvolume, or the pool is full or read-only.
+pub fn make_writable(snapshot: &Path) -> Result<(), Error> {
+    let changed = open(snapshot).and_then(|it| btrfs::make_writable(&it));
+    changed.map_err(Error::io("make a snapshot writable"))
+}
+
 /// Removes the folder `<key>` with all that it holds, and follows no link in it. btrfs frees the blocks later.
 ///
 /// # Errors

@@ -172,6 +172,15 @@ impl StagingDir {
         .await
     }
 
+    /// Makes one of this folder's snapshots writable. It can no longer be kept or sent.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Pool`] and the disk's errors.
+    pub async fn make_writable(&self, snapshot: VolumeSnapshot) -> Result<(), Error> {
+        self.change(move |_, _| Ok(subvolume::make_writable(&snapshot.path)?)).await
+    }
+
     /// Gives the volume a snapshot that `peer` has received. Of the earlier ones for that peer, only
     /// `parent` stays: the peer drops the new one if the managers never record it.
     ///

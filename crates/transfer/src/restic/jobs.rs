@@ -11,12 +11,14 @@ use swarm_types::volume_policy::Retention;
 
 use super::run::{self, Access, Run};
 use super::snapshot::{self, BACKUP_TAG, BYTES_TAG, FILES_TAG};
-use super::{BackupOptions, DATA, Repository, Snapshot, Tags, expired, folder};
+use super::{BackupOptions, DATA, Reading, Repository, Snapshot, Tags, expired, folder, unchanged};
 use crate::sandbox::Sandbox;
 use crate::{Error, changes};
 
-/// `--force` reads every file, because a write through `mmap` can leave its times unchanged.
+/// `--force` reads every file. Their times prove that they are unchanged only as in [`unchanged`].
 pub(super) const BACKUP: [&str; 4] = ["backup", "--json", "--force", "--host=swarm"];
+/// Needs the id of the parent snapshot as its next argument.
+const BACKUP_CHANGED: [&str; 4] = ["backup", "--json", "--host=swarm", "--parent"];
 /// Levels between the user's address and a repository.
 const VOLUME_DEPTH: usize = 2;
 pub(super) const CLUSTER_DEPTH: usize = 1;
@@ -56,16 +58,54 @@ impl Repository {
             None => options.bytes,
         };
         self.unlock_or_create(VOLUME_DEPTH).await?;
+        let tags = format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{bytes}", options.id);
         let rate_limit = options.rate_limit.map(|rate| rate.div_ceil(1024));
-        let run = self
-            .restic(Sandbox::default().read(folder, DATA), Access::Write(Some(options.cache)))?
-            .args(BACKUP)
-            .args(rate_limit.map(|kibibytes| format!("--limit-upload={kibibytes}")))
-            .args([format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{bytes}", options.id)])
-            .args(files_tag)
-            .args(options.tags.arguments(&self.writer()?.id))
-            .args([target]);
-        self.save(run, options.id, on_progress).await
+        let mut parent = self.prepare_parent(folder, options).await.unwrap_or_else(|error| {
+            // The pool may be full, or a file immutable.
+            tracing::info!(%error, "this backup reads all files");
+            None
+        });
+        loop {
+            let run = self
+                .restic(Sandbox::default().read(folder, DATA), Access::Write(Some(options.cache)))?
+                .args(if parent.is_some() { BACKUP_CHANGED } else { BACKUP })
+                .args(parent.clone())
+                .args(rate_limit.map(|kibibytes| format!("--limit-upload={kibibytes}")))
+                .args([tags.clone()])
+                .args(files_tag.clone())
+                .args(options.tags.arguments(&self.writer()?.id))
+                .args([target.clone()]);
+            match self.save(run, options.id, on_progress).await {
+                // The parent may be damaged, and a full read doesn't need it.
+                Err(error @ (Error::Program { .. } | Error::Damaged { .. }))
+                    if parent.is_some() =>
+                {
+                    tracing::info!(%error, "this backup reads all files");
+                    parent = None;
+                }
+                saved => return saved,
+            }
+            self.unlock().await?;
+        }
+    }
+
+    /// The id of the snapshot from which a backup may take unchanged files; `None` if it must read all.
+    async fn prepare_parent(
+        &self,
+        folder: &Path,
+        options: &BackupOptions<'_>,
+    ) -> Result<Option<String>, Error> {
+        if options.reading == Reading::All {
+            return Ok(None);
+        }
+        let all = self.list(None).await?;
+        let Some(Snapshot { id, taken: Some(taken), .. }) =
+            unchanged::parent(&all, &options.tags, &self.writer()?.id)
+        else {
+            return Ok(None);
+        };
+        unchanged::touch_doubtful(folder, taken).await?;
+        Ok(Some(id.clone()))
     }
 
     /// Saves each file as `/data/NAME`, all in one snapshot. Creates the repository if needed.

@@ -18,6 +18,7 @@ mod retention;
 mod run;
 mod snapshot;
 pub(crate) mod trial;
+mod unchanged;
 
 use std::path::Path;
 
@@ -30,6 +31,7 @@ use self::environment::Environment;
 use self::owner::Writer;
 pub use self::retention::{DEPLOYER_SERIES, expired};
 pub use self::snapshot::{Tags, select, select_for};
+pub use self::unchanged::Reading;
 use crate::Error;
 
 pub use swarm_types::backup_snapshot::BackupSnapshot as Snapshot;
@@ -142,6 +144,8 @@ pub struct BackupOptions<'a> {
     pub rate_limit: Option<u64>,
     /// An existing private folder for restic's cache and temporary files.
     pub cache: &'a Path,
+    /// Whether it may skip unchanged files.
+    pub reading: Reading,
     /// The origin of the data, and its images.
     pub tags: Tags<'a>,
 }

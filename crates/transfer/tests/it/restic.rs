@@ -8,7 +8,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use swarm_transfer::Error;
-use swarm_transfer::restic::{BackupOptions, Repository, Root, Snapshot, Tags};
+use swarm_transfer::restic::{BackupOptions, Reading, Repository, Root, Snapshot, Tags};
+use swarm_types::Timestamp;
 use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::volume_policy::Retention;
 use tempfile::{TempDir, tempdir};
@@ -16,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe::Sender;
 use tokio::sync::Notify;
 
-use crate::fixture::{Folders, new_folder, set_attribute, sh};
+use crate::fixture::{Disk, Folders, new_folder, set_attribute, sh};
 
 const SECRET: &[u8] = b"RESTIC_PASSWORD=hunter2";
 const LAST: Retention = Retention { last: 1, ..Retention::ALL };
@@ -62,6 +63,7 @@ impl Fixture {
             bytes: 42,
             rate_limit: None,
             cache: &self.cache,
+            reading: Reading::All,
             tags: Tags::default(),
         }
     }
@@ -342,6 +344,7 @@ fn futures_are_send() {
         bytes: 0,
         rate_limit: None,
         cache,
+        reading: Reading::Changed,
         tags: Tags::default(),
     };
 
@@ -439,5 +442,56 @@ mod long {
         server.kill().await.unwrap();
         let refused = fixture.backup("b3", None).await;
         assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn backup_skips_unchanged_files_unless_they_were_in_flux_or_a_week_has_begun() {
+    use rustix::mm::{MapFlags, ProtFlags, mmap};
+    const HOUR: Duration = Duration::from_secs(3600);
+    // The file changes behind restic's back, so its saved content shows whether it was read. On tmpfs, only the
+    // first write through a mapping sets the times.
+    for (since_write, until_next, is_read) in [
+        (HOUR, Duration::ZERO, false),
+        (Duration::ZERO, Duration::ZERO, true),
+        (HOUR, 7 * 24 * HOUR, true),
+    ] {
+        let fixture = Fixture::with_repository().await;
+        let disk = Disk::tmpfs("size=1M");
+        sh(&disk.path, "printf 0 > mapped; echo old > written");
+        let file = fs::OpenOptions::new().read(true).write(true).open(disk.path.join("mapped"));
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses an unused address.
+        let page =
+            unsafe { mmap(std::ptr::null_mut(), 1, access, MapFlags::SHARED, file.unwrap(), 0) };
+        let page = page.unwrap().cast::<u8>();
+        // SAFETY: the page stays mapped, and the file is not empty.
+        let write = |byte| unsafe { page.write_volatile(byte) };
+        let backup = async |at: Timestamp| {
+            let taken = at..=at;
+            let tags = Tags { taken: Some(&taken), ..Tags::default() };
+            let options =
+                BackupOptions { reading: Reading::Changed, tags, ..fixture.options("b", None) };
+            fixture.repository.backup(&disk.path, &options, &|_| ()).await.unwrap()
+        };
+        write(b'1');
+        let first = Timestamp::now().after(since_write);
+        backup(first).await;
+        write(b'2');
+        sh(&disk.path, "cp -p written was; echo new > written; touch -r was written; rm was");
+        let before = crate::fixture::describe(&disk.path);
+
+        let second = backup(first.after(until_next)).await;
+
+        let restored = fixture.restore(&second).await.unwrap();
+        let read = |name| fs::read_to_string(restored.path().join(name)).unwrap();
+        assert_eq!(
+            read("mapped"),
+            if is_read { "2" } else { "1" },
+            "{since_write:?} {until_next:?}"
+        );
+        assert_eq!(read("written"), "new\n");
+        assert_eq!(crate::fixture::describe(&disk.path), before);
     }
 }

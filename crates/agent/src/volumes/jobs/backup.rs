@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use swarm_runtime::{ExecConfig, ProbeEnd};
-use swarm_transfer::restic::{self, BackupOptions, Repository, Snapshot, Tags};
+use swarm_runtime::{ExecConfig, ProbeEnd, StagingDir};
+use swarm_transfer::restic::{self, BackupOptions, Reading, Repository, Snapshot, Tags};
 use swarm_types::fault::{CopyFault, JobFault, OperationWarning, Output};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::ellipsis;
@@ -16,6 +16,7 @@ use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 use super::barrier::{self, Taken};
 use super::job::{Job, done, policy};
 use crate::volumes::CopyFailure;
+use crate::volumes::mounters::LocalSnapshot;
 
 /// How long the command before a backup may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
@@ -34,7 +35,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let staging = job.staging_dir().await?;
     let whole = sources.iter().zip(&policies).filter(|(_, policy)| policy.path.is_none());
     let whole: Vec<_> = whole.map(|(source, _)| source.clone()).collect();
-    let Taken { snapshot, span, mut result } = barrier::take(job, &whole, &staging).await?;
+    let Taken { mut snapshot, span, mut result } = barrier::take(job, &whole, &staging).await?;
     let mut folders = Vec::new();
     for source in sources {
         // A dump needs no freeze.
@@ -44,13 +45,17 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
             None => source.mountpoint,
         });
     }
+    let mut readings = Vec::new();
+    for volume in &job.spec.volumes {
+        readings.push(reading(volume, &mut snapshot, &staging).await);
+    }
     job.acquire_permit().await;
     let usages = job.measure(&folders).await?;
     let cache = staging.empty_folder(CACHE).await?;
     let backup = backup_id(job);
     let mut saved = Vec::new();
-    for ((repository, volume), (folder, usage)) in
-        repositories.iter().zip(&job.spec.volumes).zip(folders.iter().zip(usages))
+    for (((repository, volume), reading), (folder, usage)) in
+        repositories.iter().zip(&job.spec.volumes).zip(readings).zip(folders.iter().zip(usages))
     {
         let policy = volume.policy();
         let images = images(job, volume);
@@ -70,8 +75,15 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         let id = backup.as_str();
         let path = policy.path.as_deref();
         let rate_limit = policy.rate_limit;
-        let options =
-            BackupOptions { id, path, bytes: usage.bytes, rate_limit, cache: &cache, tags };
+        let options = BackupOptions {
+            id,
+            path,
+            bytes: usage.bytes,
+            rate_limit,
+            cache: &cache,
+            reading,
+            tags,
+        };
         let counted = AtomicU64::new(0);
         let on_progress = |bytes: u64| {
             job.copied.add(bytes.saturating_sub(counted.fetch_max(bytes, Ordering::Relaxed)))
@@ -98,6 +110,22 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     result.age = Instant::now().duration_since(snapshot.taken_at);
     Ok(result)
+}
+
+/// Only the snapshot of a pooled volume keeps the inodes and ctimes by which restic knows an unchanged file.
+async fn reading(volume: &Volume, taken: &mut LocalSnapshot, staging: &StagingDir) -> Reading {
+    let Some(snapshot) = taken.snapshots.remove(volume.name()) else { return Reading::All };
+    // The earlier backups may lack data that only another read brings back.
+    if is_damaged(volume) {
+        return Reading::All;
+    }
+    match staging.make_writable(snapshot).await {
+        Ok(()) => Reading::Changed,
+        Err(error) => {
+            tracing::info!(volume = volume.name(), %error, "this backup reads all files");
+            Reading::All
+        }
+    }
 }
 
 /// A job that starts in the phase `Copying` may be a second attempt. It saves a different point in time, so
