@@ -112,7 +112,7 @@ impl Client {
     }
 
     /// Reads a point-in-time copy of a volume as a tar. Without `node`, reads from the asked node. Without
-    /// `max_pause`, the node freezes containers for at most 2 s.
+    /// `max_pause`, the node applies its default limit to the freeze.
     ///
     /// # Errors
     ///

@@ -173,8 +173,9 @@ pub use volumes::pool::{departures, pending_conversions};
 pub use volumes::recovery::lost_with;
 pub use volumes::{
     JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
-    adopted_copies, cancel_operation, check_orphaned_writer, check_volume_writers, forget_volume,
-    image_volumes, missing_repository, moved_copies, obsolete_copies, recovery_advice,
-    release_volume, report_job, repository_refusal, review_volumes, scope_change, start_operation,
-    tied_services, update_labels, volume_jobs, volume_statuses,
+    adopted_copies, announced_pauses, cancel_operation, check_orphaned_writer,
+    check_volume_writers, forget_volume, image_volumes, missing_repository, moved_copies,
+    obsolete_copies, recovery_advice, release_volume, report_job, repository_refusal,
+    review_volumes, scope_change, start_operation, tied_services, update_labels, volume_jobs,
+    volume_statuses,
 };

@@ -32,6 +32,15 @@ pub enum Error {
         /// The longest allowed pause.
         limit: Duration,
     },
+    /// The copy of a plain directory takes longer than its writers may be frozen.
+    PlainPauseExceeded {
+        /// Name of the volume.
+        volume: String,
+        /// The longest allowed pause.
+        limit: Duration,
+        /// The expected pause, if nothing was frozen because of it.
+        estimate: Option<Duration>,
+    },
     /// The file system of the destination has too few free bytes.
     NoSpace {
         /// Bytes of the copy and of the margin.
@@ -151,6 +160,9 @@ impl From<&Error> for CopyFault {
             }
             Error::Fault(fault) => fault.clone(),
             &Error::PauseExceeded { limit } => Self::PauseExceeded { limit },
+            &Error::PlainPauseExceeded { ref volume, limit, estimate } => {
+                Self::PlainPauseExceeded { volume: volume.clone(), limit, estimate }
+            }
             &Error::NoSpace { needed, free } => Self::NoSpace { needed, free },
             &Error::NoInodes { needed, free } => Self::NoInodes { needed, free },
             Error::TrustedAttribute { path, name } => {

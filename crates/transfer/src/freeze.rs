@@ -1,7 +1,7 @@
 //! Freezes containers for a limited time.
 //!
 //! A watchdog process does both the freeze and the thaw. So the limit holds even if the daemon is
-//! killed or stalls at any point. A [`FreezeGate`] decides when a freeze may begin.
+//! killed or stalls at any point.
 
 use std::collections::BTreeSet;
 use std::process::{ExitStatus, Stdio};
@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use futures::future::BoxFuture;
 use tokio::process::{ChildStdin, Command};
 use tokio::task::JoinHandle;
 
@@ -33,23 +32,21 @@ const THAW_TIMEOUT: Duration = Duration::from_secs(5);
 /// The exclusive right to freeze the writers. It is dropped after the thaw, even on cancellation.
 pub type Turn = Arc<dyn Send + Sync>;
 
-/// Makes freezes take turns with each other, and with work that needs thawed writers.
-pub trait FreezeGate: Sync {
-    /// Waits until the writers may be frozen for at most `limit`.
-    fn turn(&self, limit: Duration) -> BoxFuture<'_, Turn>;
-
-    /// Runs after the work has succeeded. The writers stay frozen until it returns, but not past the deadline.
-    fn hold(&self, _deadline: Instant) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
+/// A freeze that has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pause {
+    /// Zero if no writer ran.
+    pub duration: Duration,
+    /// False if the limit thawed the writers after the work, but before the end of the hold.
+    pub has_held: bool,
 }
 
 /// Freezes the writers, runs `work` and thaws them. Returns the result and the pause.
 ///
-/// A writer that is already frozen stays frozen. If no writer runs, there is no limit and the
-/// pause is zero. Dropping the future thaws the writers.
+/// After `work` has succeeded, the writers stay frozen until `hold` ends, but not past the limit.
 ///
-/// First waits for a turn at `gate`. That time does not count as pause.
+/// A writer that is already frozen stays frozen. If no writer runs, there is no limit and no hold.
+/// Dropping the future thaws the writers.
 ///
 /// # Errors
 ///
@@ -58,15 +55,13 @@ pub trait FreezeGate: Sync {
 pub async fn frozen<T>(
     writers: &Writers,
     limit: Duration,
-    gate: &dyn FreezeGate,
-    work: impl Future<Output = Result<T, Error>> + Send,
-) -> Result<(T, Duration), Error> {
-    let turn = gate.turn(limit).await;
+    turn: Turn,
+    work: impl Future<Output = Result<T, Error>>,
+    hold: impl Future<Output = ()>,
+) -> Result<(T, Pause), Error> {
     let cgroups = writers.cgroups()?;
     if cgroups.is_empty() {
-        let value = work.await?;
-        gate.hold(Instant::now() + limit).await;
-        return Ok((value, Duration::ZERO));
+        return Ok((work.await?, Pause { duration: Duration::ZERO, has_held: true }));
     }
     let start = Instant::now();
     let watchdog = Watchdog::spawn(&cgroups, limit, Arc::clone(&turn))?;
@@ -78,12 +73,15 @@ pub async fn frozen<T>(
         all_frozen(&cgroups)?.then_some(value).ok_or(Error::PauseExceeded { limit })
     };
     let result = tokio::time::timeout(limit, guarded).await;
+    let mut has_held = false;
     if matches!(result, Ok(Ok(_))) {
-        gate.hold(start + limit).await;
+        let held = tokio::time::timeout(limit.saturating_sub(start.elapsed()), hold).await;
+        // The watchdog thaws on time, even if this daemon stalls.
+        has_held = held.is_ok() && start.elapsed() < limit;
     }
     watchdog.thaw().await;
     let value = result.map_err(|_| Error::PauseExceeded { limit })??;
-    Ok((value, start.elapsed()))
+    Ok((value, Pause { duration: start.elapsed(), has_held }))
 }
 
 fn all_frozen(cgroups: &BTreeSet<Cgroup>) -> Result<bool, Error> {

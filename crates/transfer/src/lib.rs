@@ -3,11 +3,11 @@
 //!
 //! This crate knows only folders, process ids and byte streams. The agent decides what is copied
 //! where. Containers and peers control the files, so each program that opens them is confined by
-//! `sandbox/`, and is started and killed by `process.rs`.
+//! `sandbox/`, and is started and killed by `process.rs`. The daemon itself opens them only through `beneath.rs`.
 //!
 //! Start reading at [`btrfs`] for pooled volumes, [`Mirror`] for moves of plain folders,
-//! [`snapshot()`] for copies of folders in use, [`frozen`] for the pause, [`restic`] for backups,
-//! and [`archive`] for exports.
+//! [`PlainCopies`] for copies of folders in use, [`copy_blocks`] for updates of large files, [`frozen`]
+//! for the pause, [`restic`] for backups, and [`archive`] for exports.
 
 #![warn(missing_docs)]
 
@@ -33,10 +33,10 @@ mod trial;
 pub use blocks::copy_blocks;
 pub use cgroup::Writers;
 pub use error::Error;
-pub use freeze::{FreezeGate, Turn, frozen};
+pub use freeze::{Pause, Turn, frozen};
 pub use mirror::{Baseline, Mirror};
 pub use progress::Progress;
 pub use rsync::{Destination, Folder, Pass, receive};
-pub use snapshot::snapshot;
+pub use snapshot::{Frozen, OnCopied, Party, PlainCopies};
 pub use space::{Usage, check_space, sync, usage};
 pub use trial::{Tool, try_sandbox};

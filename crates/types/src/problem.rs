@@ -205,7 +205,7 @@ kinds! {
     BackupKey "backup_key" Cluster,
     /// The tasks that mount a volume cannot use it.
     VolumeUnavailable "volume_unavailable" Volume,
-    /// A backup of a volume has failed or is overdue.
+    /// A backup of a volume has failed, is overdue, or has frozen its tasks for long.
     Backup "backup" Volume,
     /// A volume gets no snapshots, or its history is shorter than its label says.
     History "history" Volume,

@@ -37,8 +37,11 @@ pub const SHARED_LABEL: &str = "swarm.volume.shared";
 /// Label of a service with the paths of its mounts that hold plain files. It is for mounts that can't have
 /// [`SHARED_LABEL`], such as host folders.
 pub const SHARED_FOLDERS_LABEL: &str = "swarm.shared-folders";
-/// The limit of a freeze without [`MAX_PAUSE_LABEL`].
+/// The limit of a freeze without [`MAX_PAUSE_LABEL`], unless [`PLAIN_MAX_PAUSE`] applies.
 pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The default limit for the backup or export of a plain directory, whose pause grows with its data. Members
+/// of a replicated database don't get it, because their peers would elect another primary.
+pub const PLAIN_MAX_PAUSE: Duration = Duration::from_secs(20);
 
 /// The options of a volume, apart from its scope.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

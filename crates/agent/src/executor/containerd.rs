@@ -460,6 +460,11 @@ impl Executor for Containerd {
         self.has_only_old_data(task).await
     }
 
+    fn has_waited_for_pause(&self, task: TaskId, period: Duration) -> bool {
+        let paused = self.volumes.as_ref().map(|it| it.paused_time(task, period));
+        paused.is_some_and(|paused| !paused.is_zero() && is_due_to_freeze(paused, period))
+    }
+
     async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {
         let field = "TaskTemplate.Networks";
         self.networks.as_ref().ok_or(ExecError::Unsupported { field })?.probe_port(task, port).await

@@ -98,6 +98,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Whether a starting container may be probed before its check is due. False while it may be setting up
     /// new data: PostgreSQL's image then runs a temporary server, on which `pg_isready` passes too early.
     fn allows_extra_probes(&self, task: TaskId) -> impl Future<Output = bool> + Send;
+    /// True if a backup or an export has frozen a server of the task for most of the last `period`. That explains
+    /// the failure of a health check that took so long.
+    fn has_waited_for_pause(&self, _task: TaskId, _period: Duration) -> bool {
+        false
+    }
     /// Connects to a port of a routed task, as the proxy would.
     fn probe_port(
         &self,

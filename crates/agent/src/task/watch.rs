@@ -124,10 +124,15 @@ async fn probe<E: Executor>(
             sleep_until(due).await;
         }
         let began = age.now();
-        let (started_at, probed) = match early {
+        let (started_at, mut probed) = match early {
             Some(success) => success,
             None => run(executor, task, check).await,
         };
+        if matches!(probed, Probed::Failed { .. })
+            && executor.has_waited_for_pause(task, age.now().saturating_sub(began))
+        {
+            probed = Probed::Unasked { why: "a server of the task was frozen for a copy".into() };
+        }
         log_probe(task, &mut row, &probed);
         let verdict = health.take(check, began, &probed);
         show(health.summary(check), record(&probed, started_at));

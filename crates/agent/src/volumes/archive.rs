@@ -12,22 +12,25 @@ use swarm_types::volume_names::copy_name;
 use swarm_types::{IdSource, OperationId, VolumeId};
 use tokio::io::DuplexStream;
 
-use super::CopyFailure;
-use super::mounters::{LocalSnapshot, Mounters};
+use super::local_snapshot::{LocalSnapshot, PauseRules};
+use super::mounters::Mounters;
+use super::{CopyFailure, NodeVolumes};
 
 /// Start of the names of the staging folders of exports and imports.
 const STAGING_PREFIX: &str = "archive-";
 
 /// Writes a point-in-time copy of a volume as a tar archive. Running containers on a plain directory are
-/// frozen for at most `max_pause`. Call [`sweep_archives`] afterwards.
+/// frozen for at most `max_pause`, or else for the default limit. `node` is `None` outside a cluster. Call
+/// [`sweep_archives`] afterwards.
 ///
 /// # Errors
 ///
 /// [`CopyFailure`]; the archive is then incomplete or inconsistent.
 pub fn export_volume<'a>(
     runtime: &'a Runtime,
+    node: Option<&'a NodeVolumes>,
     name: &'a str,
-    max_pause: Duration,
+    max_pause: Option<Duration>,
     output: DuplexStream,
 ) -> BoxFuture<'a, Result<(), CopyFailure>> {
     Box::pin(async move {
@@ -45,7 +48,9 @@ pub fn export_volume<'a>(
         let id: OperationId = IdSource::system().draw();
         let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let volumes = [volume];
-        let snapshot = LocalSnapshot::take(runtime, &volumes, &staging, max_pause).await?;
+        let labeled = max_pause.map(|it| (name.to_owned(), it)).into_iter().collect();
+        let rules = PauseRules { labeled, node };
+        let snapshot = LocalSnapshot::take(runtime, &volumes, &staging, rules).await?;
         let folder = snapshot.folder(name).ok_or_else(|| CopyFailure::bug("no snapshot"))?;
         Ok(archive::export(folder, output).await?)
     })

@@ -12,13 +12,12 @@ use crate::executor::ExecError;
 pub struct CopyFailure(pub(super) OperationFault);
 
 impl CopyFailure {
-    /// A failure of a consistent copy of plain directories while the writers run.
+    /// A failure to begin a consistent copy of plain directories.
     pub(super) fn of_snapshot(error: swarm_transfer::Error) -> Self {
         match CopyFault::from(error) {
             cause @ (CopyFault::NoSpace { .. } | CopyFault::NoInodes { .. }) => {
                 JobFault::NoRoomForSnapshot { cause: Box::new(cause) }.into()
             }
-            CopyFault::PauseExceeded { limit } => JobFault::PlainPauseExceeded { limit }.into(),
             other => other.into(),
         }
     }

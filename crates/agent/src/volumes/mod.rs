@@ -2,13 +2,15 @@
 //!
 //! This module reports them to the managers, and asks the managers before one is deleted. [`task`]
 //! checks the volumes of a task before it starts. [`jobs`] moves, saves and restores them, and
-//! [`archive`] exports and imports them.
+//! [`archive`] exports and imports them. Both read a [`local_snapshot`], and announce its long [`pauses`].
 
 mod archive;
 mod failure;
 mod images;
 mod jobs;
+mod local_snapshot;
 mod mounters;
+mod pauses;
 mod task;
 mod writers;
 
@@ -52,6 +54,7 @@ pub struct NodeVolumes {
     pub(crate) tasks: LocalTasks,
     started: task::Started,
     jobs: Arc<Jobs>,
+    pauses: Arc<pauses::Pauses>,
 }
 
 type Report = (Vec<u8>, Inventory);
@@ -70,8 +73,8 @@ impl NodeVolumes {
         tasks: LocalTasks,
         jobs: Jobs,
     ) -> Self {
-        let (last_report, started) = Default::default();
-        Self { runtime, session, last_report, tasks, started, jobs: Arc::new(jobs) }
+        let (last_report, started, pauses) = Default::default();
+        Self { runtime, session, last_report, tasks, started, jobs: Arc::new(jobs), pauses }
     }
 
     /// Reports the volumes if they have changed. Returns when the managers have committed the report.
@@ -114,6 +117,7 @@ impl NodeVolumes {
             self.jobs.standalone.as_ref().map(|it| it.written_volumes()).unwrap_or_default();
         for volume in &mut volumes {
             volume.has_container_writer = volume.mark.is_some() && written.contains(&volume.name);
+            volume.announced_pause = self.pauses.announced(&volume.name);
         }
         Ok(Inventory { volumes, pool })
     }
@@ -131,6 +135,7 @@ impl NodeVolumes {
     /// Reports every change while a session is open.
     pub(crate) async fn keep_reported(&self) -> Infallible {
         let mut changes = self.runtime.volume_changes();
+        let mut pauses = self.pauses.own.subscribe();
         let mut backoff = Backoff::default();
         let mut last_error = String::new();
         let mut advanced_at = Instant::now();
@@ -140,11 +145,15 @@ impl NodeVolumes {
                 advanced_at = Instant::now();
             }
             changes.mark_unchanged();
+            pauses.mark_unchanged();
             match self.report().await {
                 Ok(()) => {
                     backoff.reset();
-                    // The sender lives as long as the runtime, so this returns only after a wait.
-                    let _ = timeout(SCAN_INTERVAL, changes.changed()).await;
+                    // `self` has both senders, so this returns only after a wait.
+                    tokio::select! {
+                        _ = timeout(SCAN_INTERVAL, changes.changed()) => {}
+                        _ = pauses.changed() => {}
+                    }
                 }
                 Err(status) => {
                     if status.message() != last_error {

@@ -436,6 +436,9 @@ impl SessionRegistry {
         if batch.events.iter().any(super::proxy::changes_routes) {
             lock(&self.sessions).values().for_each(|live| live.mark_routes());
         }
+        if batch.events.iter().any(super::volume_jobs::changes_pauses) {
+            lock(&self.sessions).values().for_each(|live| live.mark_volumes());
+        }
         for event in &batch.events {
             match event {
                 Event::Updated { old: Object::Task(old), new: Object::Task(new) }

@@ -1,16 +1,18 @@
 //! Sends a node its work on volumes, and handles `ReportVolumeJob`.
 
+use std::time::Duration;
+
 use swarm_planner::{
-    JobReport, adopted_copies, history_policies, moved_copies, obsolete_copies, report_job,
-    volume_jobs,
+    JobReport, adopted_copies, announced_pauses, history_policies, moved_copies, obsolete_copies,
+    report_job, volume_jobs,
 };
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
-use swarm_state::Snapshot;
+use swarm_state::{Event, Snapshot};
 use swarm_types::fault::{Fault, OperationWarning};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
-use swarm_types::{IdSource, NodeId, OperationId, Volume};
+use swarm_types::{IdSource, NodeId, Object, OperationId, Volume};
 use tonic::Status;
 
 use super::reported_text::{clean_fault, clean_faults, clean_name};
@@ -36,7 +38,18 @@ pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
         histories: history_policies(snapshot, node).iter().map(Into::into).collect(),
         obsolete: obsolete_copies(snapshot, node).iter().map(Into::into).collect(),
         moved: moved_copies(snapshot, node).iter().map(Into::into).collect(),
+        pauses: announced_pauses(snapshot).iter().map(Into::into).collect(),
     }
+}
+
+/// True if a node begins or ends a pause, which concerns all nodes.
+pub(super) fn changes_pauses(event: &Event) -> bool {
+    fn pauses(object: Option<&Object>) -> Vec<(&str, Duration)> {
+        let Some(Object::Node(node)) = object else { return Vec::new() };
+        let paused = node.volumes.iter().filter(|it| !it.announced_pause.is_zero());
+        paused.map(|it| (it.name.as_str(), it.announced_pause)).collect()
+    }
+    pauses(event.before()) != pauses(event.after())
 }
 
 /// The name of the volume whose repository the operation uses, if any.

@@ -8,7 +8,6 @@ use swarm_transfer::restic::{self, Repository};
 use swarm_types::fault::CopyFault;
 use swarm_types::object::volume::is_volume_name;
 use swarm_types::object::volume_job::BackupRepository;
-use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
 use swarm_types::{NodeId, Task};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::timeout;
@@ -39,12 +38,10 @@ pub(super) async fn export(
     let _sweep = SweepOnDrop(local.clone());
     let max_pause = Some(Duration::from_nanos(request.max_pause_ns)).filter(|it| !it.is_zero());
     let (mut archive, output) = duplex(PIECE);
-    let export = export_volume(
-        &local.runtime,
-        &request.name,
-        max_pause.unwrap_or(DEFAULT_MAX_PAUSE),
-        output,
-    );
+    // An export also rescues the data of a node that is locked or has failed.
+    let member = local.member().await.ok().flatten();
+    let volumes = member.as_ref().map(|it| &it.volumes);
+    let export = export_volume(&local.runtime, volumes, &request.name, max_pause, output);
     let send = async {
         loop {
             let mut data = Vec::with_capacity(PIECE);

@@ -9,6 +9,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::old_copy::OldCopy;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
 use swarm_types::{ClockReading, Volume, VolumeId};
 
 use super::observations::Observations;
@@ -65,6 +66,7 @@ pub(super) fn problems(
         all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
         let waiting = no_second_node(view, status).or_else(|| no_standby(view, observed, status));
         all.extend(waiting.or_else(|| no_conversion(view, status).filter(|_| standby.is_empty())));
+        all.extend(long_pause(view, status));
         all.extend(failovers::problems(view, status, observed.now));
     }
     all
@@ -166,6 +168,20 @@ fn failed_departure(view: &Snapshot, observed: &Observations, volume: &Volume) -
     let problem = failed(volume, ProblemKind::Conversion, &[fault])?;
     let cause = volume.node.and_then(|node| nodes::cause(view, node));
     Some(Problem { severity: Severity::Warning, cause, ..problem })
+}
+
+/// The warning ends with the next short pause, or as soon as the user has followed its advice.
+fn long_pause(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
+    let volume = &*status.volume;
+    let pause = volume.activity.outcome(OperationKind::Backup)?.pause;
+    let is_avoided = is_pooled(view, volume) || volume.policy().path.is_some();
+    if pause <= DEFAULT_MAX_PAUSE || is_avoided || status.services.is_empty() {
+        return None;
+    }
+    let fault = ProtectionFault::LongPause { volume: volume.name().to_owned(), pause };
+    let key = format!("{}/long_pause", key(volume));
+    let paused = of_volume(volume, key, ProblemKind::Backup, &fault.to_string(), "");
+    Some(Problem { severity: Severity::Warning, ..paused.with_fault(&fault) })
 }
 
 fn damage(volume: &Volume) -> Option<ProtectionFault> {

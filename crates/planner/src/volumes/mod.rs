@@ -27,6 +27,7 @@ pub(crate) mod members;
 pub(crate) mod operations;
 mod orphan;
 pub(crate) mod other_stacks;
+mod pauses;
 pub(crate) mod placement;
 pub(crate) mod pool;
 pub(crate) mod program;
@@ -50,6 +51,7 @@ pub use operations::{
     report_job, start_operation, volume_jobs,
 };
 pub use orphan::check_orphaned_writer;
+pub use pauses::announced_pauses;
 pub use placement::image_volumes;
 pub use recovery::recovery_advice;
 pub use release::{forget_volume, release_volume};

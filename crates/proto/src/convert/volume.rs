@@ -59,7 +59,7 @@ mirror!(ReportedVolume {
     images: list,
     has_container_writer: same,
     is_pooled: same
-});
+} as { announced_pause_ns = announced_pause: span });
 mirror!(VolumeMount { name: same, target: same });
 mirror!(TaskVolume { mount: need, copy: maybe, image_guard: maybe, lease: maybe });
 mirror!(VolumeLease { index: same } as { duration_ns = duration: span });

@@ -1,7 +1,9 @@
 //! Operations on volumes, and the jobs of nodes.
 
 use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
-use swarm_types::object::volume_job::{BackupRepository, ImagePull, ObsoleteCopy, VolumeJob};
+use swarm_types::object::volume_job::{
+    AnnouncedPause, BackupRepository, ImagePull, ObsoleteCopy, VolumeJob,
+};
 use swarm_types::object::volume_operation::{
     BackupRecord, MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase,
     OperationProgress, OrphanedWriter, PhaseResult, ReleasePoint, StandbyCopy, VolumeActivity,
@@ -116,6 +118,8 @@ mirror!(VolumeJob {
     repositories: list,
     repository_fault: maybe_fault,
 });
+mirror!(AnnouncedPause { node: id, volume: same, stacks: same, networks: ids }
+    as { limit_ns = limit: span });
 mirror!(ImagePull { image: same, registry_auth: need, owner: same });
 mirror!(BackupRepository {
     address: same,
@@ -125,4 +129,4 @@ mirror!(BackupRepository {
     claims_env_file: need
 });
 mirror!(PhaseResult { phase: word, snapshots: same, warnings: faults }
-    as { pause_ns = pause: span, age_ns = age: span });
+    as { pauses_ns = pauses: spans, age_ns = age: span });

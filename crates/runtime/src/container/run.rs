@@ -275,6 +275,8 @@ impl Runtime {
             self.await_pending_start(id).await?;
             let own = list::extension(&record).stop_signal.parse().unwrap_or(Signal::TERM);
             let signal = signal.unwrap_or(own);
+            let _notice =
+                self.note_stop(id, if signal == Signal::KILL { Duration::ZERO } else { grace });
             if signal == Signal::KILL {
                 return self.end(id).await;
             }

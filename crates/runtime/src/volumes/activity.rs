@@ -38,12 +38,30 @@ impl Drop for FreezeTurn {
     }
 }
 
+/// Shows copies that a container is being stopped, until it is dropped.
+pub(crate) struct StopNotice<'a> {
+    runtime: &'a Runtime,
+    container: &'a str,
+    kill_at: Instant,
+}
+
+impl Drop for StopNotice<'_> {
+    fn drop(&mut self) {
+        let mut activity = lock(&self.runtime.activity);
+        let all = &mut activity.freezes_of(self.container).kill_at;
+        if let Some(index) = all.iter().position(|it| *it == self.kill_at) {
+            all.swap_remove(index);
+        }
+    }
+}
+
 impl Activity {
     /// Also forgets the containers that nothing waits for and that were not frozen recently.
     fn freezes_of(&mut self, container: &str) -> &mut Freezes {
         if !self.freezes.contains_key(container) {
             self.freezes.retain(|_, it| {
                 Arc::strong_count(&it.gate) > 1
+                    || !it.kill_at.is_empty()
                     || it.thawed_at.is_some_and(|at| at.elapsed() < RETENTION)
             });
         }
@@ -105,6 +123,24 @@ impl Runtime {
         };
         let thawed = tokio::time::timeout(deadline, gate.read_owned()).await;
         thawed.map_err(|_| Error::Frozen { id: id.into(), waited: deadline })
+    }
+
+    /// The end of the container's grace period; `None` unless it is being stopped. A long freeze must give way
+    /// then, or the container would be killed before it has seen its stop signal.
+    #[must_use]
+    pub fn kill_deadline(&self, container: &str) -> Option<Instant> {
+        lock(&self.activity).freezes.get(container)?.kill_at.iter().min().copied()
+    }
+
+    /// `None` if the grace period has no end.
+    pub(crate) fn note_stop<'a>(
+        &'a self,
+        container: &'a str,
+        grace: Duration,
+    ) -> Option<StopNotice<'a>> {
+        let kill_at = Instant::now().checked_add(grace)?;
+        lock(&self.activity).freezes_of(container).kill_at.push(kill_at);
+        Some(StopNotice { runtime: self, container, kill_at })
     }
 
     /// The time for which copies have frozen the container. Only the difference of two calls has a

@@ -240,6 +240,7 @@ fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
         is_unmanaged: !volume.options.is_empty(),
         is_pooled: volume.is_pooled,
         has_container_writer: false,
+        announced_pause: std::time::Duration::ZERO,
         scope: VolumeScope::of_labels(&volume.labels),
         mark: read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?,
         images: images::records(dir, &volume.name)

@@ -24,6 +24,8 @@ pub(super) struct Freezes {
     pub(super) total: Duration,
     pub(super) frozen_since: Option<Instant>,
     pub(super) thawed_at: Option<Instant>,
+    /// The end of the grace period of each stop that is under way.
+    pub(super) kill_at: Vec<Instant>,
 }
 
 impl Freezes {

@@ -246,12 +246,7 @@ pub(crate) fn child_argument() -> Option<String> {
     std::env::var("CHILD_ARGUMENT").ok()
 }
 
-/// Lets one freeze pass at a time.
-#[derive(Default)]
-pub(crate) struct Gate(pub(crate) std::sync::Arc<tokio::sync::Mutex<()>>);
-
-impl swarm_transfer::FreezeGate for Gate {
-    fn turn(&self, _: Duration) -> futures::future::BoxFuture<'_, swarm_transfer::Turn> {
-        Box::pin(async { std::sync::Arc::new(self.0.clone().lock_owned().await) as _ })
-    }
+/// A turn that no other freeze waits for.
+pub(crate) fn turn() -> swarm_transfer::Turn {
+    std::sync::Arc::new(())
 }

@@ -1,19 +1,21 @@
-use std::future::pending;
+use std::future::{pending, ready};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use swarm_transfer::{Error, Writers};
 use testkit::eventually;
 
-use crate::fixture::{Container, DEADLINE, Gate, child_argument, child_process, freezers};
+use crate::fixture::{Container, DEADLINE, child_argument, child_process, freezers, turn};
 
-/// A freeze that need not wait for its turn.
+/// A freeze that waits for no turn, and ends with its work.
 async fn frozen<T>(
     writers: &Writers,
     limit: Duration,
     work: impl Future<Output = Result<T, Error>> + Send,
 ) -> Result<(T, Duration), Error> {
-    swarm_transfer::frozen(writers, limit, &Gate::default(), work).await
+    let ended = swarm_transfer::frozen(writers, limit, turn(), work, ready(())).await;
+    ended.map(|(value, pause)| (value, pause.duration))
 }
 
 #[tokio::test]
@@ -74,19 +76,20 @@ async fn frozen_with_early_thaw_fails() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn frozen_waits_for_its_turn() {
+async fn hold_keeps_the_writers_frozen_until_the_limit() {
     for container in freezers().into_iter().map(Container::idle) {
-        let writers = container.writers();
-        let gate = Gate::default();
-        let guard = gate.0.lock().await;
-        let mut freeze =
-            Box::pin(swarm_transfer::frozen(&writers, DEADLINE, &gate, async { Ok(()) }));
+        let limit = Duration::from_secs(1);
+        let hold = async {
+            assert!(container.is_frozen());
+            pending().await
+        };
 
-        let early = tokio::time::timeout(Duration::from_millis(200), &mut freeze).await;
+        let ended =
+            swarm_transfer::frozen(&container.writers(), limit, turn(), ready(Ok(7)), hold).await;
 
-        assert!(early.is_err() && !container.is_frozen());
-        drop(guard);
-        freeze.await.unwrap();
+        let (value, pause) = ended.unwrap();
+        assert!(value == 7 && !pause.has_held && pause.duration >= limit, "{pause:?}");
+        assert!(!container.is_frozen());
     }
 }
 
@@ -107,26 +110,23 @@ async fn frozen_when_dropped_thaws() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn frozen_during_other_freeze_waits_without_using_its_limit() {
-    let [shared, other] = [freezers()[0]; 2].map(Container::idle);
-    let writers = shared.writers();
-    let limit = Duration::from_secs(1);
-    let gate = Gate::default();
-    let first = swarm_transfer::frozen::<()>(&writers, DEADLINE, &gate, async {
-        frozen(&other.writers(), DEADLINE, async { Ok(()) }).await.unwrap();
-        pending().await
-    });
-    let second = async {
-        eventually("the container is frozen", || shared.is_frozen()).await;
-        swarm_transfer::frozen(&writers, limit, &gate, async { Ok(shared.is_frozen()) }).await
-    };
-    let start = std::time::Instant::now();
+async fn cancelled_freeze_keeps_its_turn_until_its_watchdog_has_thawed() {
+    let container = Container::idle(freezers()[0]);
+    let writers = container.writers();
+    let gate = Arc::new(tokio::sync::Mutex::new(()));
+    let turn = Arc::new(Arc::clone(&gate).lock_owned().await);
+    let first = swarm_transfer::frozen::<()>(&writers, DEADLINE, turn, pending(), ready(()));
 
-    let (cancelled, second) = tokio::join!(tokio::time::timeout(limit * 3 / 2, first), second);
+    tokio::select! {
+        result = first => panic!("{result:?}"),
+        () = eventually("the container is frozen", || container.is_frozen()) => {}
+    }
 
-    let (was_frozen, pause) = second.unwrap();
-    assert!(cancelled.is_err() && was_frozen && !shared.is_frozen());
-    assert!(start.elapsed() - pause > limit);
+    assert!(gate.try_lock().is_err());
+    let _next = gate.lock().await;
+    let (was_frozen, _) =
+        frozen(&writers, DEADLINE, async { Ok(container.is_frozen()) }).await.unwrap();
+    assert!(was_frozen && !container.is_frozen());
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use super::copy::SET_REPOSITORY;
 use super::table::faults;
 use super::words::{in_words, unless_advised};
 use super::{CopyFault, FailoverFault, OperationFault, OperationWarning, Remedy};
-use crate::volume_policy::HISTORY_LABEL;
+use crate::volume_policy::{BACKUP_PATH_LABEL, HISTORY_LABEL};
 
 faults! {
     /// What is wrong with a volume's backups, its history or its standby copy.
@@ -18,6 +18,12 @@ faults! {
         /// The last backup saved a snapshot, but something else went wrong.
         BackupWarned "backup_warning" { volume: String, cause: Box<OperationWarning> }
             => format!("the backup of volume {volume} succeeded, but with a warning");
+        /// The last backup of a plain directory froze its tasks for more than 2 s.
+        LongPause "backup_long_pause" { volume: String, pause: Duration }
+            => format!("the last backup of volume {volume} froze its tasks for {:.1} s", pause.as_secs_f64()),
+            format!(
+                "to avoid the pause, add the label {HISTORY_LABEL}, or save only a dump with {BACKUP_PATH_LABEL}"
+            );
         /// A scheduled backup is over an hour late.
         BackupOverdue "backup_overdue" { volume: String, late: Duration }
             => format!("the backup of volume {volume} is overdue: it was due {} ago", in_words(*late)),

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::table::faults;
 use super::{Fault, Output, Remedy};
-use crate::volume_policy::{HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL};
+use crate::text::format_duration;
+use crate::volume_policy::{BACKUP_PATH_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL};
 
 /// The advice for a cluster without a backup repository.
 pub(super) const SET_REPOSITORY: &str =
@@ -31,6 +32,24 @@ faults! {
         PauseExceeded "pause_exceeded" { limit: Duration }
             => format!("pause limit exceeded: the copy needs to freeze the writers for more than {limit:?}"),
             format!("allow a longer pause with the label {MAX_PAUSE_LABEL}");
+        /// A consistent copy of a plain directory needs a longer pause than its writers allow. With an `estimate`,
+        /// the node saw that coming and froze nothing.
+        PlainPauseExceeded "plain_pause_exceeded" { volume: String, limit: Duration, estimate: Option<Duration> }
+            => match estimate {
+                Some(estimate) => format!(
+                    "pause limit exceeded: the copy of volume {volume} would need a pause of about {}, but may \
+                     take only {}, so nothing was frozen",
+                    format_duration(*estimate), format_duration(*limit)
+                ),
+                None => format!(
+                    "pause limit exceeded: the copy of volume {volume} was not done after a pause of {}",
+                    format_duration(*limit)
+                ),
+            },
+            format!(
+                "add the label {HISTORY_LABEL}, which needs no long pause, save only a dump with \
+                 {BACKUP_PATH_LABEL}, or allow a longer pause with {MAX_PAUSE_LABEL}"
+            );
         /// The destination has too little free space. Both amounts are in bytes.
         NoSpace "no_space" { needed: u64, free: u64 }
             => format!(

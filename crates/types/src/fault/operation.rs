@@ -6,9 +6,7 @@ use super::table::faults;
 use super::words::in_words;
 use super::{CopyFault, FailoverFault, Output, Remedy, TaskFault, VolumeFault};
 use crate::disruption::BUDGET_EXCEEDED;
-use crate::volume_policy::{
-    BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL,
-};
+use crate::volume_policy::{BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, MAX_PAUSE_LABEL};
 
 faults! {
     /// Why a move, backup, restore, import, standby round or failover failed or could not start.
@@ -167,6 +165,9 @@ faults! {
         /// A container started during the copy, and may have written to the volume.
         WriterStarted "writer_started"
             => "a container started on the volume during the copy", "try again";
+        /// The copy gave way to containers that had to stop, because a freeze would use up their grace period.
+        WriterStopped "writer_stopped"
+            => "a container on the volume was stopped during the copy", "try again";
         /// A standby round was restarted after a part of its copies was complete.
         RoundInterrupted "standby_round_interrupted"
             => "the round was interrupted: the next one starts again";
@@ -174,13 +175,6 @@ faults! {
         PointInterrupted "restore_point_interrupted" => "the node was interrupted";
         /// The node doesn't know how to reach the other node.
         NoPeer "peer_without_port" => "the other node has no port for peers", "`swarm doctor` shows why";
-        /// A consistent copy of a plain directory would freeze its writers for longer than they allow.
-        PlainPauseExceeded "plain_pause_exceeded" { limit: Duration }
-            => format!("pause limit exceeded: the copy needs to freeze the writers for more than {limit:?}"),
-            format!(
-                "add the label {HISTORY_LABEL}, which puts the volume in a pool with snapshots, or allow a \
-                 longer pause with the label {MAX_PAUSE_LABEL}"
-            );
         /// A consistent copy of a plain directory needs as much space again as the volume.
         NoRoomForSnapshot "local_snapshot_no_room" { cause: Box<CopyFault> }
             => "cannot take a local snapshot",
@@ -250,7 +244,7 @@ faults! {
         /// The new snapshot is readable, but the repository's check failed.
         OlderBackupsDamaged "older_backups_damaged" { cause: Box<CopyFault> }
             => "older backups failed their check";
-        /// A node thawed its tasks before all other nodes had taken their snapshots.
+        /// A node thawed its tasks before all other nodes had frozen theirs.
         NotOneInstant "not_one_instant" { volumes: Vec<String> }
             => format!(
                 "volume {} was not saved at the same instant as the stack's other volumes", volumes.join(", ")

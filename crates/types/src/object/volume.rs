@@ -339,6 +339,9 @@ pub struct ReportedVolume {
     pub mark: Option<CopyMark>,
     /// A running container without a service may write to this marked copy.
     pub has_container_writer: bool,
+    /// While a backup or an export of this plain directory freezes its containers: the limit of that
+    /// pause. Otherwise zero.
+    pub announced_pause: Duration,
     /// Its files are in the node's pool.
     pub is_pooled: bool,
     /// The images that ran on this copy.

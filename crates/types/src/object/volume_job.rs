@@ -1,9 +1,11 @@
 //! The work that managers give a node for an operation on volumes.
 
+use std::time::Duration;
+
 use super::volume::Volume;
 use crate::fault::CopyFault;
 use crate::history::HistorySnapshot;
-use crate::{CopyId, NodeId, OperationId, Sensitive};
+use crate::{CopyId, NetworkId, NodeId, OperationId, Sensitive, Task};
 
 /// The part of an operation that one node carries out.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +28,32 @@ pub struct VolumeJob {
     pub repositories: Vec<BackupRepository>,
     /// Why the managers cannot name these repositories; `None` if they can.
     pub repository_fault: Option<CopyFault>,
+}
+
+/// A backup or an export that is freezing tasks. All nodes learn of it, because the health checks of those
+/// tasks' clients may fail meanwhile.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AnnouncedPause {
+    /// The node that freezes.
+    pub node: NodeId,
+    /// The name of the volume there.
+    pub volume: String,
+    /// The longest time that the pause may take.
+    pub limit: Duration,
+    /// The stacks of the frozen tasks. The empty name stands for all services without a stack.
+    pub stacks: Vec<String>,
+    /// Their networks, apart from the ingress network.
+    pub networks: Vec<NetworkId>,
+}
+
+impl AnnouncedPause {
+    /// True if the task may be a client of the frozen ones.
+    #[must_use]
+    pub fn concerns(&self, task: &Task) -> bool {
+        let stack = task.template.service_annotations.stack();
+        self.stacks.iter().any(|it| it == stack)
+            || task.networks.iter().any(|it| self.networks.contains(&it.network))
+    }
 }
 
 /// A copy that its node must remove.

@@ -227,7 +227,7 @@ impl OperationKind {
 pub enum OperationPhase {
     /// Each node of a backup or a restore point gets ready to freeze its tasks.
     Preparing,
-    /// Each node takes its snapshots, and keeps its tasks frozen until the other nodes have theirs.
+    /// Each node freezes its tasks and takes its snapshots. No task thaws until all nodes have done so.
     Freezing,
     /// A node works, and the tasks run.
     Copying,
@@ -364,8 +364,8 @@ pub struct MovedCopy {
 pub struct PhaseResult {
     /// The phase.
     pub phase: OperationPhase,
-    /// How long tasks were frozen.
-    pub pause: Duration,
+    /// How long the tasks of each volume were frozen, in the order of the job's volumes; empty without a freeze.
+    pub pauses: Vec<Duration>,
     /// Time since the moment that a backup or standby copy shows.
     pub age: Duration,
     /// For a backup and a standby round: the id of each volume's snapshot, in the order of the job's volumes.

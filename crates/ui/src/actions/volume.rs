@@ -4,7 +4,7 @@ use swarm_client::{Client, ClientError, ClusterVolume, Consistency, VolumeOperat
 use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::{format_duration, human_duration};
-use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
+use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, PLAIN_MAX_PAUSE};
 use swarm_types::{NodeId, Timestamp};
 
 use super::{Question, Refusal, Write, names};
@@ -30,7 +30,8 @@ pub(super) async fn back_up(client: &Client, id: &str) -> Result<Question, Refus
         effects.push("The command of the label swarm.backup.before runs first.".to_owned());
     }
     if !listed.services.is_empty() {
-        let pause = format_duration(policy.max_pause.unwrap_or(DEFAULT_MAX_PAUSE));
+        let default = if volume.needs_pool() { DEFAULT_MAX_PAUSE } else { PLAIN_MAX_PAUSE };
+        let pause = format_duration(policy.max_pause.unwrap_or(default));
         effects.push(format!("Tasks of {} may pause for up to {pause}.", names(&listed.services)));
     }
     Ok(Question {

@@ -48,18 +48,18 @@ impl Repository {
         self.restic(volume, &["--no-lock", "restore", snapshot, "--target", &target]);
     }
 
-    /// Runs plain `restic` on the backups of a volume.
+    /// Runs plain `restic` on the backups of a volume, and returns its output.
     ///
     /// # Panics
     ///
     /// When `restic` fails.
     #[track_caller]
-    pub fn restic(&self, volume: &str, arguments: &[&str]) {
+    pub fn restic(&self, volume: &str, arguments: &[&str]) -> String {
         let path = format!("volumes/{volume}");
         let derive = format!("printf %s {path} | openssl dgst -sha256 -hmac {PASSWORD} -r");
         let digest = run(Command::new("sh").args(["-c", &derive]));
         let mut restic = Command::new("restic");
         restic.env("RESTIC_PASSWORD", digest.split(' ').next().unwrap_or_default());
-        run(restic.args(["--no-cache", "--repo"]).arg(self.dir.join(path)).args(arguments));
+        run(restic.args(["--no-cache", "--repo"]).arg(self.dir.join(path)).args(arguments))
     }
 }

@@ -16,7 +16,7 @@ use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 use super::barrier::{self, Taken};
 use super::job::{Job, done, policy};
 use crate::volumes::CopyFailure;
-use crate::volumes::mounters::LocalSnapshot;
+use crate::volumes::local_snapshot::LocalSnapshot;
 
 /// How long the command before a backup may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6 * 3600);

@@ -15,7 +15,7 @@ use swarm_types::object::volume_job::{ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, OperationProgress, PhaseResult,
 };
-use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, VolumePolicy};
+use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{OperationId, Volume};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -24,6 +24,7 @@ use tracing::debug;
 use crate::backoff::Backoff;
 use crate::executor::image::fetch_image;
 use crate::session_client::SessionClient;
+use crate::volumes::local_snapshot::PauseRules;
 use crate::volumes::{CopyFailure, NodeVolumes, answer};
 
 /// Interval of the reports of progress for a waiting user. Each report is a write of the managers.
@@ -125,13 +126,13 @@ impl Job {
         self.spec.volumes.iter().filter(|it| group(it) == group(volume)).map(policy).collect()
     }
 
-    /// The shortest limit of its groups. A group has the shortest one that its volumes set, or the default.
-    pub(super) fn max_pause(&self) -> Duration {
-        let limits = self.spec.volumes.iter().map(|volume| {
-            let labeled = self.group_policies(volume).into_iter().filter_map(|it| it.max_pause);
-            labeled.min().unwrap_or(DEFAULT_MAX_PAUSE)
+    /// The shortest limit that a group's labels set applies to all its volumes.
+    pub(super) fn pause_rules(&self) -> PauseRules<'_> {
+        let labeled = self.spec.volumes.iter().filter_map(|volume| {
+            let limits = self.group_policies(volume).into_iter().filter_map(|it| it.max_pause);
+            Some((volume.name().to_owned(), limits.min()?))
         });
-        limits.min().unwrap_or(DEFAULT_MAX_PAUSE)
+        PauseRules { labeled: labeled.collect(), node: Some(&self.node) }
     }
 
     pub(super) fn estimate(&self) -> MutexGuard<'_, OperationProgress> {
@@ -205,8 +206,8 @@ impl Job {
 
 /// The result of a phase that froze no task.
 pub(super) fn done(phase: OperationPhase) -> PhaseResult {
-    let (pause, age, snapshots, warnings) = Default::default();
-    PhaseResult { phase, pause, age, snapshots, warnings }
+    let (pauses, age, snapshots, warnings) = Default::default();
+    PhaseResult { phase, pauses, age, snapshots, warnings }
 }
 
 pub(super) fn policy(volume: &Volume) -> VolumePolicy {

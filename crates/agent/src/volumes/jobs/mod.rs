@@ -165,7 +165,8 @@ impl NodeVolumes {
     }
 
     /// Replaces the list of jobs.
-    pub(crate) fn take_jobs(&self, list: v1::VolumeJobs) {
+    pub(crate) fn take_jobs(&self, mut list: v1::VolumeJobs) {
+        self.pauses.hear(readable(std::mem::take(&mut list.pauses), &mut false));
         self.jobs.list.send_replace(Some(JobList::decode(list)));
     }
 

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::RETRY_INTERVAL;
-use crate::volumes::mounters::LocalSnapshot;
+use crate::volumes::local_snapshot::{LocalSnapshot, PauseRules};
 use crate::volumes::{CopyFailure, NodeVolumes};
 
 /// How often a group checks whether this node has got another copy.
@@ -262,7 +262,8 @@ async fn save(
 ) -> Result<(), CopyFailure> {
     let staging = runtime.staging_dir(staging).await?;
     let max_pause = group.first().map_or(DEFAULT_MAX_PAUSE, |it| it.max_pause);
-    let mut taken = LocalSnapshot::take(runtime, sources, &staging, max_pause).await?;
+    let rules = PauseRules::fixed(sources, max_pause);
+    let mut taken = LocalSnapshot::take(runtime, sources, &staging, rules).await?;
     let completed_at = Timestamp::now();
     let taken_at = completed_at.before(taken.taken_at.elapsed());
     for settings in group {

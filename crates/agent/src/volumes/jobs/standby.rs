@@ -11,7 +11,7 @@ use super::increments::Increments;
 use super::job::{Job, done};
 use super::link::Link;
 use crate::volumes::CopyFailure;
-use crate::volumes::mounters::LocalSnapshot;
+use crate::volumes::local_snapshot::LocalSnapshot;
 
 /// The rate of a full copy without `swarm.volume.rate-limit`, in bytes per second. It leaves more than half
 /// of a gigabit link to the applications.
@@ -45,7 +45,8 @@ pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
     } else {
         None
     };
-    let mut taken = LocalSnapshot::take(job.runtime(), &sources, &staging, job.max_pause()).await?;
+    let mut taken =
+        LocalSnapshot::take(job.runtime(), &sources, &staging, job.pause_rules()).await?;
     for (volume, transfer) in job.spec.volumes.iter().zip(&mut transfers) {
         let snapshot = taken.snapshots.remove(volume.name());
         let snapshot = snapshot.ok_or_else(|| CopyFailure::bug("a snapshot is missing"))?;
@@ -53,7 +54,7 @@ pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
         transfer.send(snapshot, volume.policy().rate_limit.or(default_rate)).await?;
     }
     try_join_all(transfers.iter().map(Increments::publish)).await?;
-    Ok(PhaseResult { pause: taken.pause, ..result(&transfers, taken.taken_at) })
+    Ok(PhaseResult { pauses: taken.pauses_of(&job.names()), ..result(&transfers, taken.taken_at) })
 }
 
 /// History gets a quarter of the interval, or of the margin that an automatic failover leaves. The round's

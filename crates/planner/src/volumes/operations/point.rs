@@ -1,7 +1,7 @@
 //! Saves several groups of volumes as of one instant: in a backup, or in a restore point.
 //!
 //! On several nodes, each phase is a barrier. `Preparing` does the slow work, so that the freeze is short.
-//! `Freezing` ends when all nodes have their snapshots, and only then do they thaw their tasks. See
+//! `Freezing` ends when all nodes have frozen their tasks and have their snapshots. No task thaws earlier. See
 //! `docs/decisions/0124-restore-points.md`.
 
 use std::collections::{BTreeMap, BTreeSet};

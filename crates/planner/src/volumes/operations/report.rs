@@ -171,16 +171,16 @@ fn record(
     clock: ClockReading,
 ) -> VolumeDecision {
     let now = clock.now;
-    let pause = result.pause;
-    let warnings = result.warnings.clone();
-    let outcome = OperationOutcome { pause, warnings, ..running.success(now) };
+    let outcome = OperationOutcome { warnings: result.warnings.clone(), ..running.success(now) };
     let started_at = running.operation.started_at;
     let taken_at = started_at.after(now.since(started_at).saturating_sub(result.age));
     let mut decision = VolumeDecision::default();
     let is_idle = is_idle_round(view, running, result);
     let mut snapshots = result.snapshots.iter();
+    let mut pauses = result.pauses.iter().copied();
     for &(volume, operation) in &running.volumes {
-        let mut activity = ended(volume, &outcome);
+        let pause = pauses.next().unwrap_or_default();
+        let mut activity = ended(volume, &OperationOutcome { pause, ..outcome.clone() });
         match operation.kind {
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{OperationFault, OperationWarning};
+use swarm_types::fault::{CopyFault, OperationFault, OperationWarning};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
@@ -119,14 +119,27 @@ impl<'v> Running<'v> {
         let is_of_schedule =
             self.operation.kind == OperationKind::Backup && self.operation.is_scheduled;
         let has_several_groups = self.volumes.iter().any(|(_, it)| it.group > 0);
-        let fault = if is_of_schedule && has_several_groups && fault != OperationFault::Cancelled {
-            OperationFault::StackBackupFailed { cause: Box::new(fault) }
-        } else {
-            fault
-        };
-        let outcome = OperationOutcome { fault: Some(fault), ..self.success(now) };
-        self.volumes.iter().for_each(|(volume, _)| decision.set(volume, ended(volume, &outcome)));
+        let is_joint = is_of_schedule && has_several_groups && fault != OperationFault::Cancelled;
+        let slow_group = self.slow_group(&fault);
+        for (volume, operation) in &self.volumes {
+            // Each group gets another attempt alone, unless that would only freeze it in vain again.
+            let fault = if is_joint && slow_group != Some(operation.group) {
+                OperationFault::StackBackupFailed { cause: Box::new(fault.clone()) }
+            } else {
+                fault.clone()
+            };
+            let outcome = OperationOutcome { fault: Some(fault), ..self.success(now) };
+            decision.set(volume, ended(volume, &outcome));
+        }
         decision
+    }
+
+    /// The group whose copy doesn't fit into its pause limit, if that is the fault.
+    fn slow_group(&self, fault: &OperationFault) -> Option<u32> {
+        let OperationFault::Copy(CopyFault::PlainPauseExceeded { volume, .. }) = fault else {
+            return None;
+        };
+        self.volumes.iter().find(|(it, _)| it.name() == volume).map(|(_, it)| it.group)
     }
 
     pub(super) fn success(&self, now: ClusterTime) -> OperationOutcome {

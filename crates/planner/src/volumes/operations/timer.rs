@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{OperationFault, ProtectionFault};
+use swarm_types::fault::{CopyFault, OperationFault, ProtectionFault};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome,
@@ -20,6 +20,7 @@ use super::running::{Step, VolumeDecision, ended};
 use super::start::{OperationRequest, check};
 use super::{conversion, retry, whole_stack};
 use crate::plan_builder::PlanBuilder;
+use crate::stack::newest;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
@@ -41,6 +42,8 @@ const MAX_SKEW: Duration = Duration::from_secs(60);
 const START_RETRY: Duration = Duration::from_secs(30);
 /// How long a running task counts as starting. A database refuses a dump while it replays its log.
 const START_PERIOD: Duration = Duration::from_secs(300);
+/// How long a release of its stack may delay a backup.
+const RELEASE_WAIT: Duration = Duration::from_secs(900);
 /// Time until the next attempt while another volume of the group is busy.
 const BUSY_RETRY: Duration = Duration::from_secs(5);
 
@@ -125,6 +128,9 @@ fn start(
     if is_of_group && group.volumes.iter().any(|other| awaits_adoption(view, other)) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
+    if kind == OperationKind::Backup && awaits_release(view, volume, now) {
+        return Step::Wait(Some(now.after(BUSY_RETRY)));
+    }
     let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
     let mut decision = VolumeDecision::default();
     if let Some(moved) =
@@ -197,6 +203,13 @@ fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime
     times.min()
 }
 
+/// A new task or a migration that meets a frozen database may exit, which would roll its release back.
+fn awaits_release(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
+    newest(view, &volume.stack).is_some_and(|release| {
+        release.status.state.is_active() && now.since(release.meta.created_at) < RELEASE_WAIT
+    })
+}
+
 fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
     volume.operations().any(|it| it.kind.excludes(kind))
 }
@@ -229,6 +242,10 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     let fault = failure(volume, Backup).and_then(|it| it.fault.as_ref());
     let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
         (at, Some(_)) if matches!(fault, Some(OperationFault::StackBackupFailed { .. })) => at,
+        // An earlier attempt would only freeze the tasks again, and at a time that the user hasn't chosen.
+        (Some(at), Some(schedule)) if fault.is_some_and(exceeds_pause_limit) => {
+            schedule.next(at.wall(builder.clock_ahead)).map(|next| builder.cluster_time(next))
+        }
         (Some(at), Some(schedule)) => {
             let next = schedule.next(at.wall(builder.clock_ahead));
             let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
@@ -249,6 +266,10 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     let standby = policy.standby.and_then(|it| round_due_at(builder, volume, it));
     let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
+}
+
+const fn exceeds_pause_limit(fault: &OperationFault) -> bool {
+    matches!(fault, OperationFault::Copy(CopyFault::PlainPauseExceeded { .. }))
 }
 
 /// The interval counts from the start of a round, so the time that a round takes doesn't add to it.

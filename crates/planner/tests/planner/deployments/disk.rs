@@ -47,11 +47,11 @@ impl Disk {
                     .insert(name.clone(), (ReportedVolume { name, ..Default::default() }, 0));
                 self.report(world, node);
             }
-            let (pause, age, warnings) = Default::default();
+            let (pauses, age, warnings) = Default::default();
             let snapshots = vec![job.id.to_string()];
             let done = JobReport::Done(PhaseResult {
                 phase: operation.phase,
-                pause,
+                pauses,
                 age,
                 snapshots,
                 warnings,

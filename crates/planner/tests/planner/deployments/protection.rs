@@ -168,3 +168,25 @@ fn service_update_drops_the_label_but_leaves_the_volume_in_the_pool() {
     assert_labels(&rig, "");
     assert!(!pg(&rig).activity.leaves_pool);
 }
+
+#[test]
+fn scheduled_backup_waits_for_the_end_of_a_release() {
+    let files =
+        |web: &str| stack([labeled_db("db:1", "backup.schedule=@hourly"), service("web", web)]);
+    let has_begun = |rig: &Rig| {
+        let activity = pg(rig).activity;
+        activity.operation.is_some() || !activity.outcomes.is_empty()
+    };
+    let mut rig = Rig::with_disk();
+    rig.deploy(&files("web:1"));
+    // The clock begins at 01:46:40, and the release waits for its image until after 02:00.
+    rig.world.pass(600 * SECOND);
+
+    rig.submit(&files("web:missing"), DeployOptions::default());
+    rig.pass(300);
+
+    assert!(rig.newest().state.is_active() && !has_begun(&rig));
+    rig.finish();
+    rig.pass(10);
+    assert!(has_begun(&rig));
+}

@@ -55,8 +55,8 @@ fn send(rig: &mut Rig, report: &JobReport) {
 fn complete_point(rig: &mut Rig) {
     rig.world.settle();
     while let Some(Operation { phase, .. }) = point(rig) {
-        let (pause, age, snapshots, warnings) = Default::default();
-        send(rig, &JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings }));
+        let (pauses, age, snapshots, warnings) = Default::default();
+        send(rig, &JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings }));
     }
 }
 
@@ -132,9 +132,9 @@ fn failed_release_offers_a_restore_point_that_is_not_of_one_instant() {
     rig.world.settle();
 
     while let Some(Operation { phase, .. }) = point(&rig) {
-        let (pause, age, snapshots) = Default::default();
+        let (pauses, age, snapshots) = Default::default();
         let warnings = vec![OperationWarning::NotOneInstant { volumes: vec!["pg".to_owned()] }];
-        send(&mut rig, &JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings }));
+        send(&mut rig, &JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings }));
     }
 
     assert_eq!(rig.finish(), RolledBack);

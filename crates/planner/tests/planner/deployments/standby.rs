@@ -47,8 +47,11 @@ fn complete_round(rig: &mut Rig) {
         volumes: vec![plain(&copy)],
         pool: None,
     });
-    let (pause, age, warnings) = Default::default();
-    send(rig, &JobReport::Done(PhaseResult { phase, pause, age, snapshots: vec![copy], warnings }));
+    let (pauses, age, warnings) = Default::default();
+    send(
+        rig,
+        &JobReport::Done(PhaseResult { phase, pauses, age, snapshots: vec![copy], warnings }),
+    );
 }
 
 /// A deployed stack whose first round runs.

@@ -327,9 +327,9 @@ impl Rig {
 
 /// The success of a phase, with that many snapshots.
 pub(super) fn done(phase: OperationPhase, snapshots: usize) -> JobReport {
-    let (pause, age, warnings) = Default::default();
+    let (pauses, age, warnings) = Default::default();
     let snapshots = (0..snapshots).map(|it| format!("snapshot-{it}")).collect();
-    JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings })
+    JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings })
 }
 
 /// A failure that the managers treat in no special way, as from a newer node.

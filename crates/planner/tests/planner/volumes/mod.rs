@@ -18,6 +18,7 @@ mod members;
 mod moves;
 mod obsolete;
 mod operations;
+mod pauses;
 mod placement;
 mod pools;
 mod problems;

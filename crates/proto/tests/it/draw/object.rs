@@ -171,7 +171,7 @@ fields! {
         stopping_since, progress, failover_began_as, by_deployer, nodes, reported,
         group, data_revision
     }
-    PhaseResult { phase, pause, age, snapshots, warnings }
+    PhaseResult { phase, pauses, age, snapshots, warnings }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
     BackupRecord { snapshot, taken_at, is_partial }
@@ -189,7 +189,7 @@ fields! {
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy, needs_pool }
-    ReportedVolume { name, is_unmanaged, scope, mark, images, has_container_writer, is_pooled }
+    ReportedVolume { name, is_unmanaged, scope, mark, images, has_container_writer, announced_pause, is_pooled }
     VolumeMount { name, target }
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }

@@ -11,7 +11,7 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "The tasks that mount the volumes are frozen together, on all nodes, for at most 2 s by default.
+    after_help = "The tasks that mount the volumes are frozen together, on all nodes. Each thaws when its own volumes are copied.
 Host folders are not saved. A warning names them, and each volume that is left out.
 
 Example:

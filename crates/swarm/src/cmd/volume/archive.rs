@@ -27,7 +27,7 @@ use crate::view::volumes::{ClusterVolumes, state};
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "The archive shows one moment. Unless the volume is in the node's pool, containers that mount it are
-frozen briefly.
+frozen, for at most 20 s by default.
 
 Examples:
   swarm volume export pg > pg.tar

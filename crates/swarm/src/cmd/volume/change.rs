@@ -64,7 +64,6 @@ pub(crate) struct Reset {
     after_help = "No task restarts, except that history or a standby copy stops them once to move the volume into the
 node's pool. Commits are slower there, but backups and standby copies read from snapshots.
 Removing the last of these labels moves the volume out again, with another stop.
-Outside the pool, a backup freezes a busy database for about 1.2 s per GB, and fails from about 2 GB.
 
 Labels:
   swarm.backup.schedule    Cron line of the backups, such as '0 3 * * *'
@@ -75,7 +74,7 @@ Labels:
   swarm.backup.path        Only folder of the volume that is saved, without a pause
   swarm.volume.history     How far the volume can go back, such as 24h; this is not a backup
   swarm.volume.standby     Interval of the standby copies on another node, such as 10s
-  swarm.volume.max-pause   Longest time for which tasks are frozen [default: 2s]
+  swarm.volume.max-pause   Longest time for which tasks are frozen [default: 20s outside the pool, else 2s]
   swarm.volume.rate-limit  Maximum rate of copies in bytes per second, such as 50m
   swarm.volume.scope       single or per-node, in a compose file or a mount; here, use --scope
 

@@ -47,8 +47,8 @@ pub(crate) struct Move {
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Volumes that a task mounts together are saved at the same moment.
 A volume with the label swarm.volume.history is saved from a snapshot, at any size.
-For other volumes, a busy database is frozen for about 1.2 s per GB, so a backup fails from about 2 GB.
-Add that label, or save only a dump: see swarm.backup.path in `swarm volume update --help`.
+For other volumes, the tasks are frozen while the last changes are copied, for at most 20 s by default.
+To avoid that pause, add the label, or save only a dump: see swarm.backup.path in `swarm volume update --help`.
 
 Examples:
   swarm volume backup pg

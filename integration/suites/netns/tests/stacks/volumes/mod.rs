@@ -7,6 +7,7 @@ mod fork;
 mod history;
 mod host_folder;
 mod moves;
+mod pauses;
 mod placement;
 mod pool_faults;
 mod restarts;

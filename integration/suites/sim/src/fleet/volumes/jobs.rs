@@ -277,6 +277,6 @@ pub(super) fn done(phase: OperationPhase, snapshots: Vec<String>) -> Stage {
 }
 
 pub(super) fn success(phase: OperationPhase, snapshots: Vec<String>) -> JobReport {
-    let (pause, age, warnings) = Default::default();
-    JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings })
+    let (pauses, age, warnings) = Default::default();
+    JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings })
 }
