@@ -20,6 +20,7 @@ mod dev_cluster;
 mod docker;
 mod edits;
 mod figure;
+mod freeze;
 mod image_guard;
 mod images;
 mod large;
@@ -66,7 +67,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 35] = [
+const BENCHES: [Bench; 36] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -80,6 +81,7 @@ const BENCHES: [Bench; 35] = [
     Bench { name: "ready", run: networks::ready },
     Bench { name: "conntrack", run: conntrack::run },
     Bench { name: "volumes", run: volumes::run },
+    Bench { name: "freeze", run: freeze::run },
     Bench { name: "standby", run: standby::run },
     Bench { name: "shrink", run: standby::shrink::run },
     Bench { name: "undo", run: undo::run },
