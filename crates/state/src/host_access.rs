@@ -53,7 +53,7 @@ impl Tables {
         all
     }
 
-    fn service_named(&self, name: &str) -> Option<&Service> {
+    pub(crate) fn service_named(&self, name: &str) -> Option<&Service> {
         match self.claims.get(&Claim::name(NameOf::Service, name))? {
             ObjectId::Service(id) => self.services.get(id).map(AsRef::as_ref),
             _ => None,

@@ -14,11 +14,10 @@ use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{SLOT, anonymous_prefix};
-use swarm_types::{ObjectId, Refusal, Service, Task, TaskState, Volume};
+use swarm_types::{Refusal, Service, Task, TaskState, Volume};
 
 use super::{Txn, Writer};
 use crate::attributes::Attribute;
-use crate::claims::{Claim, NameOf};
 use crate::index::Tables;
 use choice::{Candidate, Mounted, Recorded};
 
@@ -194,13 +193,6 @@ impl Tables {
         let named = names.filter_map(|name| self.volume_by_name(&name));
         let anonymous = self.volumes_with_prefix(&anonymous_prefix(&spec.annotations.name, slot));
         named.chain(anonymous).map(AsRef::as_ref).collect()
-    }
-
-    fn service_named(&self, name: &str) -> Option<&Service> {
-        match self.claims.get(&Claim::name(NameOf::Service, name))? {
-            ObjectId::Service(id) => self.services.get(id).map(AsRef::as_ref),
-            _ => None,
-        }
     }
 }
 
