@@ -1,6 +1,9 @@
 //! System calls, allowed and refused inside a container.
 
-use swarm_runtime::{ContainerConfig, Error, Seccomp};
+use std::path::Path;
+use std::process::Command;
+
+use swarm_runtime::{ContainerConfig, Error, Mount, Seccomp};
 
 use crate::world::{World, shell};
 
@@ -61,4 +64,69 @@ async fn a_custom_profile_is_obeyed_and_nonsense_refused() {
 
     assert!(output.contains("No space left") && output.contains("made\n"), "{output}");
     assert!(matches!(refused, Error::BadConfig { field: "seccomp", .. }), "{refused:?}");
+}
+
+/// A small btrfs with the program `probe` and a file to clone.
+struct Btrfs(tempfile::TempDir);
+
+impl Btrfs {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/ioctls.c");
+        let script = "truncate -s 128M image; mkfs.btrfs -q image; mkdir disk; mount image disk; \
+            cc -static -o disk/probe $0; seq 9999 >disk/file";
+        let made = Command::new("sh").args(["-ec", script]).arg(source).current_dir(&dir).status();
+        assert!(made.unwrap().success());
+        Self(dir)
+    }
+
+    fn mount(&self) -> Mount {
+        let source = self.0.path().join("disk");
+        Mount::Bind { source, target: "/d".into(), read_only: false, options: Default::default() }
+    }
+}
+
+impl Drop for Btrfs {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").args(["--lazy", "disk"]).current_dir(&self.0).status();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn btrfs_ioctls_need_sys_admin_except_for_reflinks() {
+    let world = World::with_busybox().await;
+    let btrfs = Btrfs::new();
+    let custom = |default: &str, rules: &str| {
+        let family =
+            r#"[{"architecture": "SCMP_ARCH_X86_64", "subArchitectures": ["SCMP_ARCH_X86"]}]"#;
+        let profile = format!(
+            r#"{{"defaultAction": "SCMP_ACT_{default}", "archMap": {family}, "syscalls": [{rules}]}}"#
+        );
+        Seccomp::Custom(profile.into())
+    };
+    let allow = r#"{"names": ["ioctl"], "action": "SCMP_ACT_ALLOW"}"#;
+    let forbid = r#"{"names": ["ioctl"], "action": "SCMP_ACT_ERRNO"}"#;
+    let output = |scan: &str, tried: &str| format!("{}{tried}\ndone\n", scan.repeat(4));
+    let ranges = "9400-9408:25 940a-940c:25 940e-9430:25 9432-9435:25 9437-94ff:25 scanned\n";
+    let refused = output(ranges, "subvolume:25 reflink:0");
+    let open = output("scanned\n", "subvolume:0 reflink:0");
+    let closed = output("0-ffff:1 scanned\n", "subvolume:1 reflink:1");
+
+    for (id, seccomp, added, expected) in [
+        ("default", Seccomp::Default, "NET_ADMIN", &refused),
+        ("denylist", custom("ALLOW", ""), "NET_ADMIN", &refused),
+        ("listed", custom("LOG", allow), "NET_ADMIN", &refused),
+        ("forbidden", custom("ALLOW", forbid), "NET_ADMIN", &closed),
+        ("admin", Seccomp::Default, "SYS_ADMIN", &open),
+        ("unconfined", Seccomp::Unconfined, "NET_ADMIN", &open),
+    ] {
+        let config = ContainerConfig {
+            mounts: vec![btrfs.mount()],
+            capability_add: vec![added.into()],
+            ..admin(id, seccomp, "cd /d; ./probe; rmdir nested 2>/dev/null; echo done")
+        };
+
+        assert_eq!(&ran(&world, config).await, expected, "{id}");
+    }
 }

@@ -3,8 +3,9 @@
 //! A [`Profile`] mirrors Docker's JSON format: a list of rules, which may depend on capabilities, the
 //! architecture or the kernel version. [`table`] is the default profile, and [`json`] reads a custom one. The
 //! conditions are evaluated once, when the container is created. runc skips system calls that its library
-//! does not know.
+//! does not know. [`btrfs`] then takes that file system's ioctls out of either profile.
 
+mod btrfs;
 mod json;
 mod table;
 
@@ -64,8 +65,12 @@ pub(super) fn filter(
     let holds = |rule: &Rule| rule.holds(bounding, host.kernel);
     let rules: Result<Vec<LinuxSyscall>, Error> =
         profile.rules.iter().filter(|rule| holds(rule)).map(syscall).collect();
+    let mut rules = rules?;
+    if !bounding.contains("SYS_ADMIN") {
+        rules = btrfs::refuse_ioctls(profile.default, rules).map_err(built)?;
+    }
     let mut seccomp =
-        LinuxSeccompBuilder::default().default_action(profile.default).syscalls(rules?);
+        LinuxSeccompBuilder::default().default_action(profile.default).syscalls(rules);
     if !profile.architectures.is_empty() {
         seccomp = seccomp.architectures(profile.architectures);
     }
