@@ -39,11 +39,30 @@ pub(super) fn create(
     name: &str,
     volume: &str,
 ) -> Result<PathBuf, Error> {
+    create_to(dir, folder, name, &new_key(volume))
+}
+
+/// As [`create`], for a read-only snapshot. Its path has a suffix by which a backup of the host can
+/// exclude it, and by which an admin can tell it from the live files.
+pub(super) fn create_for_snapshot(
+    dir: &Path,
+    folder: &Path,
+    name: &str,
+    volume: &str,
+) -> Result<PathBuf, Error> {
+    create_to(dir, folder, name, &format!("{}.snapshot", new_key(volume)))
+}
+
+fn new_key(volume: &str) -> String {
+    format!("{volume:.200}-{:016x}", rand::random::<u64>())
+}
+
+fn create_to(dir: &Path, folder: &Path, name: &str, key: &str) -> Result<PathBuf, Error> {
     let link = folder.join(name);
     remove(dir, &link)?;
     // Now, because the disk may be full at the removal.
     fs::create_dir_all(dir.join(TRASH)).map_err(Error::io("link a volume to the pool"))?;
-    let inside = format!("{FOLDER}/{volume:.200}-{:016x}/data", rand::random::<u64>());
+    let inside = format!("{FOLDER}/{key}/data");
     let created = symlink(format!("../{inside}"), link).and_then(|()| sync(folder));
     created.map_err(Error::io("link a volume to the pool"))?;
     Ok(dir.join(inside))

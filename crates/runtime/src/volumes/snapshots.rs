@@ -166,7 +166,10 @@ impl StagingDir {
         let id: CopyId = IdSource::system().draw();
         self.change(move |path, dir| {
             let link = format!("{PREFIX}{id}");
-            subvolume::snapshot(&mountpoint, &links::create(dir, path, &link, &name)?)?;
+            subvolume::snapshot(
+                &mountpoint,
+                &links::create_for_snapshot(dir, path, &link, &name)?,
+            )?;
             VolumeSnapshot::read(dir, path.join(link)).ok_or(Error::VolumeMissing { name })
         })
         .await
@@ -214,7 +217,7 @@ impl StagingDir {
     /// [`Error::Pool`] and the disk's errors.
     pub async fn begin_snapshot(&self, volume: &str) -> Result<PathBuf, Error> {
         let volume = volume.to_owned();
-        self.change(move |path, dir| links::create(dir, path, PARTIAL, &volume)).await
+        self.change(move |path, dir| links::create_for_snapshot(dir, path, PARTIAL, &volume)).await
     }
 
     /// Makes the completely received snapshot the only one of this folder.

@@ -196,7 +196,7 @@ pub(super) fn keep_copy(dir: &Path, name: &str, about: HistorySnapshot) -> Resul
     retention::admit(&history.list()?, &about).map_err(fault)?;
     let folder = dir.join(name);
     let link = folder.join(LAST);
-    let path = links::create(dir, &folder, LAST, &about.name)?;
+    let path = links::create_for_snapshot(dir, &folder, LAST, &about.name)?;
     let taken = subvolume::snapshot(&copy.mountpoint, &path).map_err(Error::from);
     let kept = taken.and_then(|()| history.add(&link, describe(dir, copy, about, path)?));
     kept.and(links::remove(dir, &link))
