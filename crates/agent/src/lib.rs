@@ -82,7 +82,9 @@ pub use crate::store::{Attempts, LocalHealth, LocalTask, ProbeRecord, StoreError
 use crate::store::{LocalTasks, Opened, Store};
 pub use crate::task::health::HealthState;
 use crate::volumes::Jobs;
-pub use crate::volumes::{CopyFailure, NodeVolumes, export_volume, import_volume, sweep_archives};
+pub use crate::volumes::{
+    CopyFailure, Imported, NodeVolumes, export_volume, import_volume, sweep_archives,
+};
 use crate::worker::Worker;
 
 /// The decision which assignments a node applies. It uses no clock and no I/O, for the simulator.

@@ -146,6 +146,8 @@ pub use swarm_proto::RefusalCode;
 pub use swarm_proto::v1::ClusterBackupView;
 /// The parts of a [`NodeCheck`].
 pub use swarm_proto::v1::check_node_response as node_check;
+pub use swarm_proto::v1::import_volume_request::TopFolder;
+pub use swarm_proto::v1::import_volume_response::Outcome as Imported;
 pub use swarm_proto::v1::listed_volume::State as VolumeState;
 pub use swarm_proto::v1::wait_request::Condition as WaitCondition;
 pub use swarm_types::object::volume::CopyRole;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use swarm_proto::v1::import_volume_request::{Header, Part};
+use swarm_proto::v1::import_volume_request::{Header, Part, TopFolder};
+use swarm_proto::v1::import_volume_response::Outcome;
 use swarm_proto::{field, v1};
 use swarm_types::disruption::Disruption;
 use swarm_types::history::StackRevision;
@@ -138,8 +139,8 @@ impl Client {
         })
     }
 
-    /// Unpacks a tar into a new copy on a node, and returns the name of that copy. `sent` counts the
-    /// bytes. The tar may be large, so the call has no deadline of its own.
+    /// Unpacks a tar into a new copy on a node, unless `top_folder` leaves a question open. `sent` counts
+    /// the bytes. The tar may be large, so the call has no deadline of its own.
     ///
     /// # Errors
     ///
@@ -150,10 +151,15 @@ impl Client {
         node: NodeId,
         name: &'a str,
         tar: Box<dyn AsyncRead + Send + Unpin>,
+        top_folder: TopFolder,
         sent: watch::Sender<u64>,
-    ) -> BoxFuture<'a, Result<String, ClientError>> {
+    ) -> BoxFuture<'a, Result<Outcome, ClientError>> {
         Box::pin(async move {
-            let header = Part::Header(Header { node: field::put_id(node), name: name.to_owned() });
+            let header = Part::Header(Header {
+                node: field::put_id(node),
+                name: name.to_owned(),
+                top_folder: top_folder.into(),
+            });
             let (failed, failure) = oneshot::channel();
             let data = chunks(tar, failed).map(move |bytes| {
                 sent.send_modify(|sent| *sent += bytes.len() as u64);
@@ -166,7 +172,9 @@ impl Client {
             tokio::select! {
                 Ok(error) = failure => Err(ClientError::Archive(error)),
                 answer = async { only_message(call.await?).await } => {
-                    answer.map(|it| it.copy).map_err(|status| ClientError::of(&self.target, status))
+                    let no_outcome = || Status::internal("the answer to an import is empty");
+                    let outcome = answer.and_then(|it| it.outcome.ok_or_else(no_outcome));
+                    outcome.map_err(|status| ClientError::of(&self.target, status))
                 }
             }
         })

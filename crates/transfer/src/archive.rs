@@ -5,16 +5,17 @@
 
 use std::io;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::lines::{self, Excerpt, MAX_LINE};
-use crate::process::Process;
+use crate::process::{Process, blocking};
 use crate::sandbox::{self, Sandbox};
-use crate::{Error, changes};
+pub use crate::top_folder::TopFolder;
+use crate::{Error, changes, top_folder};
 
 const OPTIONS: [&str; 6] = [
     "--file=-",
@@ -66,13 +67,25 @@ pub async fn export(
 }
 
 /// Unpacks a plain, gzip or zstd archive into the empty `folder`. Does not sync the files.
+/// Returns the archive's top folder if [`TopFolder::Report`] finds one.
 ///
 /// # Errors
 ///
-/// [`Error::Invalid`] if the folder is not empty, or the archive is empty or has no end marker.
+/// [`Error::Invalid`] if the folder is not empty, or the archive is empty, is only a link, has no end
+/// marker, or has no top folder to strip.
 /// [`Error::Program`] if tar refuses the input or cannot set an attribute. [`Error::Io`] if
 /// `input` fails or sends nothing for 5 minutes. The folder may then hold a part of the files.
-pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> Result<(), Error> {
+pub async fn import(
+    folder: &Path,
+    input: impl AsyncRead + Send + Unpin,
+    wanted: TopFolder,
+) -> Result<Option<PathBuf>, Error> {
+    let depth = unpack(folder, input).await?.first_depth();
+    let folder = folder.to_owned();
+    blocking("inspect the archive", move || top_folder::settle(&folder, depth, wanted)).await
+}
+
+async fn unpack(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> Result<Listing, Error> {
     require_empty(folder).await?;
     let mut magic = Vec::new();
     within(STALL_TIMEOUT, READ_INPUT, (&mut input).take(4).read_to_end(&mut magic)).await?;
@@ -84,7 +97,7 @@ pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> 
     };
     let mut command = Sandbox::default().write(folder, "/data").command("tar")?;
     command.args(OPTIONS).args(["--extract", "--same-owner", "--same-permissions"]);
-    command.args(["--block-number", "--warning=no-timestamp"]).args(compression);
+    command.args(["--verbose", "--block-number", "--warning=no-timestamp"]).args(compression);
     command.stdin(Stdio::piped());
     let mut process = Process::spawn("tar", command).await?;
     let stdin = process.child.stdin.take();
@@ -92,19 +105,20 @@ pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> 
 
     let mut input = magic.as_slice().chain(input);
     let mut outputs =
-        std::pin::pin!(async { tokio::try_join!(last_line(stdout), wait_for_import(process)) });
-    let (end, ()) = tokio::select! {
+        std::pin::pin!(async { tokio::try_join!(Listing::read(stdout), wait_for_import(process)) });
+    let (listing, ()) = tokio::select! {
         outputs = &mut outputs => outputs?,
         fed = feed(&mut input, stdin) => {
             fed?;
             within(TAR_TIMEOUT, "wait for tar", async { Ok(outputs.await) }).await??
         }
     };
-    check_end(&end)?;
+    check_end(&listing.last)?;
     // The sender would see an error if the padding after the end marker stayed unread.
     let mut padding = input.take(MAX_PADDING);
     let mut sink = tokio::io::sink();
-    within(STALL_TIMEOUT, READ_INPUT, tokio::io::copy(&mut padding, &mut sink)).await.map(drop)
+    within(STALL_TIMEOUT, READ_INPUT, tokio::io::copy(&mut padding, &mut sink)).await?;
+    Ok(listing)
 }
 
 /// Refuses a folder that is missing or has entries.
@@ -149,14 +163,30 @@ fn check_end(last_line: &str) -> Result<(), Error> {
     Ok(())
 }
 
-async fn last_line(output: Option<impl AsyncRead + Unpin>) -> Result<String, Error> {
-    let mut last = String::new();
-    let read = lines::for_each(output, MAX_LINE, |line| {
-        line.clone_into(&mut last);
-        ControlFlow::Continue(())
-    });
-    read.await.map(drop).map_err(Error::io("read from tar"))?;
-    Ok(last)
+/// The first and the last of tar's lines, which have the form `block 0: NAME`.
+#[derive(Default)]
+struct Listing {
+    first: Option<String>,
+    last: String,
+}
+
+impl Listing {
+    async fn read(output: Option<impl AsyncRead + Unpin>) -> Result<Self, Error> {
+        let mut listing = Self::default();
+        let read = lines::for_each(output, MAX_LINE, |line| {
+            listing.first.get_or_insert_with(|| line.to_owned());
+            line.clone_into(&mut listing.last);
+            ControlFlow::Continue(())
+        });
+        read.await.map(drop).map_err(Error::io("read from tar"))?;
+        Ok(listing)
+    }
+
+    /// The number of path components in the first member's name: 0 for `./`.
+    fn first_depth(&self) -> usize {
+        let name = self.first.as_deref().and_then(|it| it.split_once(": ")).map_or("", |it| it.1);
+        Path::new(name).components().filter(|it| matches!(it, Component::Normal(_))).count()
+    }
 }
 
 /// Also fails on the warnings of tar that mean an inexact copy, which leave its exit code at 0.

@@ -28,6 +28,7 @@ mod rsync;
 mod sandbox;
 mod snapshot;
 mod space;
+mod top_folder;
 mod trial;
 
 pub use blocks::copy_blocks;

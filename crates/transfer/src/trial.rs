@@ -103,7 +103,7 @@ async fn export_and_import(source: &Path, target: &Path) -> Result<(), Error> {
     // The fixed size bounds the output of a broken program.
     let mut bytes = vec![0; 64 << 10];
     archive::export(source, io::Cursor::new(bytes.as_mut_slice())).await?;
-    archive::import(target, bytes.as_slice()).await
+    archive::import(target, bytes.as_slice(), archive::TopFolder::Keep).await.map(drop)
 }
 
 fn difference(copy: &Path) -> Option<String> {

@@ -266,7 +266,7 @@ fn a_deployer_reaches_only_the_data_of_its_own_volumes() {
         ("shop_script.stale-1", "service shop_agent"),
     ] {
         let name = || volume.to_owned();
-        let header = v1::import_volume_request::Header { name: name(), node: Vec::new() };
+        let header = v1::import_volume_request::Header { name: name(), ..Default::default() };
         let import =
             v1::ImportVolumeRequest { part: Some(v1::import_volume_request::Part::Header(header)) };
         let start = v1::StartVolumeOperationRequest { volume: name(), ..Default::default() };

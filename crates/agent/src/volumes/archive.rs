@@ -1,10 +1,11 @@
 //! Exports a volume as a tar archive, and imports one as a new copy. Neither needs a cluster.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_runtime::{NewVolume, Runtime};
-use swarm_transfer::archive;
+use swarm_transfer::archive::{self, TopFolder};
 use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_operation::OperationKind;
@@ -56,8 +57,16 @@ pub fn export_volume<'a>(
     })
 }
 
-/// Unpacks a tar archive into a new volume `NAME.incoming-ID`, and returns that name.
-/// Call [`sweep_archives`] afterwards.
+/// The result of [`import_volume`].
+#[derive(Debug)]
+pub enum Imported {
+    /// The name of the new volume.
+    Copy(String),
+    /// All files are in this folder, and the user must decide about it. The node has no new volume.
+    TopFolder(PathBuf),
+}
+
+/// Unpacks a tar archive into a new volume `NAME.incoming-ID`. Call [`sweep_archives`] afterwards.
 ///
 /// # Errors
 ///
@@ -66,7 +75,8 @@ pub fn import_volume<'a>(
     runtime: &'a Runtime,
     name: &'a str,
     input: DuplexStream,
-) -> BoxFuture<'a, Result<String, CopyFailure>> {
+    top_folder: TopFolder,
+) -> BoxFuture<'a, Result<Imported, CopyFailure>> {
     Box::pin(async move {
         let ids = &mut IdSource::system();
         let id: OperationId = ids.draw();
@@ -81,12 +91,14 @@ pub fn import_volume<'a>(
         } else {
             staging.stage(volume).await?
         };
-        archive::import(&folder, input).await?;
+        if let Some(top) = archive::import(&folder, input, top_folder).await? {
+            return Ok(Imported::TopFolder(top));
+        }
         swarm_transfer::sync(&folder).await?;
         // The mark belongs to no volume yet. It protects the copy from a prune.
         let mark = CopyMark { volume: VolumeId::MIN, generation: 0, id: ids.draw(), revision: 0 };
         staging.publish(&name, mark, Vec::new()).await?;
-        Ok(name)
+        Ok(Imported::Copy(name))
     })
 }
 

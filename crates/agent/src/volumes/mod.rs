@@ -32,7 +32,7 @@ use tracing::warn;
 use crate::backoff::Backoff;
 use crate::session_client::SessionClient;
 use crate::store::LocalTasks;
-pub use archive::{export_volume, import_volume, sweep_archives};
+pub use archive::{Imported, export_volume, import_volume, sweep_archives};
 pub use failure::CopyFailure;
 pub(crate) use jobs::Jobs;
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use swarm_agent::{CopyFailure, export_volume, import_volume, sweep_archives};
+use swarm_agent::{CopyFailure, Imported, export_volume, import_volume, sweep_archives};
 use swarm_proto::{RefusalCode, field, v1};
+use swarm_transfer::archive::TopFolder;
 use swarm_transfer::restic::{self, Repository};
 use swarm_types::fault::CopyFault;
 use swarm_types::object::volume::is_volume_name;
@@ -12,7 +13,8 @@ use swarm_types::{NodeId, Task};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
-use v1::import_volume_request::{Header, Part};
+use v1::import_volume_request::{self, Header, Part};
+use v1::import_volume_response::Outcome;
 
 use super::remote::{ANSWER, Remote};
 use super::{Sender, disruption};
@@ -90,16 +92,25 @@ pub(super) async fn import(
         drop(archive);
         std::future::pending().await
     };
-    let copy = tokio::select! {
-        copy = import_volume(&local.runtime, &header.name, input) => copy.map_err(failed)?,
+    let top_folder = match header.top_folder() {
+        import_volume_request::TopFolder::Unspecified => TopFolder::Report,
+        import_volume_request::TopFolder::Keep => TopFolder::Keep,
+        import_volume_request::TopFolder::Strip => TopFolder::Strip,
+    };
+    let imported = tokio::select! {
+        imported = import_volume(&local.runtime, &header.name, input, top_folder) => imported,
         broken = receive => return broken,
+    };
+    let outcome = match imported.map_err(failed)? {
+        Imported::Copy(name) => Outcome::Copy(name),
+        Imported::TopFolder(path) => Outcome::TopFolder(path.display().to_string()),
     };
     if let Some(member) = member {
         // The managers switch only to a copy that they know.
         member.volumes.report().await?;
     }
     // An error means that the caller is gone.
-    let _ = sender.send(Ok(v1::ImportVolumeResponse { copy })).await;
+    let _ = sender.send(Ok(v1::ImportVolumeResponse { outcome: Some(outcome) })).await;
     Ok(())
 }
 

@@ -1,12 +1,18 @@
 //! Export and import with GNU tar.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use swarm_transfer::Error;
-use swarm_transfer::archive::{export, import};
+use swarm_transfer::archive::{self, TopFolder, export};
 use tempfile::tempdir;
+use tokio::io::AsyncRead;
 
 use crate::fixture::{Folders, new_folder, set_attribute, sh};
+
+async fn import(folder: &Path, input: impl AsyncRead + Send + Unpin) -> Result<(), Error> {
+    archive::import(folder, input, TopFolder::Report).await.map(|top| assert_eq!(top, None))
+}
 
 #[tokio::test]
 #[ignore = "needs root"]
@@ -95,6 +101,75 @@ async fn import_hostile_archive_writes_nothing_outside() {
 
     assert!(imported.is_err());
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn import_of_only_a_link_is_refused() {
+    let host = tempdir().unwrap();
+    sh(
+        host.path(),
+        "mkdir -p v/pg other; ln -s ../.pool/pg-1/data v/pg/_data; touch v/pg/copy.json
+         ln -s /etc other/link",
+    );
+    for packed in ["-C v/pg _data", "-z v/pg/_data", "v/pg", "-C v/pg .", "v", "-C other ."] {
+        for wanted in [TopFolder::Report, TopFolder::Keep, TopFolder::Strip] {
+            let copy = tempdir().unwrap();
+            let tar = sh(host.path(), &format!("tar -c {packed}"));
+
+            let error = archive::import(copy.path(), tar.as_slice(), wanted).await.unwrap_err();
+
+            assert!(error.to_string().contains("only the symbolic link"), "{packed}: {error}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn import_reports_and_strips_the_folder_that_was_packed() {
+    let host = tempdir().unwrap();
+    sh(
+        host.path(),
+        "mkdir -p v/pg/_data/pgdata lib/db/db; touch v/pg/volume.json v/pg/_data/pgdata/a lib/db/db/a",
+    );
+    for (packed, top, stripped) in [
+        ("-C v/pg _data", Some("_data"), "./pgdata/a"),
+        ("-z ./v/pg/_data/", Some("v/pg/_data"), "./pgdata/a"),
+        ("v/pg", Some("v/pg/_data"), "./pgdata/a"),
+        ("-C v/pg .", Some("_data"), "./pgdata/a"),
+        ("lib/db", Some("lib/db"), "./db/a"),
+        ("-C lib db", Some("db"), "./db/a"),
+        ("lib/db/db/a", Some("lib/db/db"), "./a"),
+        ("-C v/pg/_data .", None, "./a"),
+    ] {
+        let tar = sh(host.path(), &format!("tar -c {packed}"));
+        let [asked, copy] = [(); 2].map(|()| tempdir().unwrap());
+
+        let found = archive::import(asked.path(), tar.as_slice(), TopFolder::Report).await;
+        archive::import(copy.path(), tar.as_slice(), TopFolder::Strip).await.unwrap();
+
+        assert_eq!(found.unwrap(), top.map(PathBuf::from), "{packed}");
+        let left = String::from_utf8(sh(copy.path(), "find . -type f -o -empty")).unwrap();
+        assert_eq!(left.trim(), stripped, "{packed}");
+    }
+    let copy = tempdir().unwrap();
+    let two = sh(host.path(), "tar -c v lib");
+    let error = archive::import(copy.path(), two.as_slice(), TopFolder::Strip).await.unwrap_err();
+    assert!(error.to_string().contains("no single top folder"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn stripped_folder_keeps_all_attributes() {
+    let folders = Folders::new();
+    folders.fill();
+    sh(&folders.source, "chown 70:71 .; chmod 2750 .");
+    let pack = "tar -cS --format=posix --acls --xattrs --xattrs-include='*' -C .. source";
+    let tar = sh(&folders.source, pack);
+
+    archive::import(&folders.target, tar.as_slice(), TopFolder::Strip).await.unwrap();
+
+    folders.assert_equal();
 }
 
 #[tokio::test(start_paused = true)]

@@ -357,7 +357,8 @@ fn futures_are_send() {
         repository.save_files(&[("", volume.as_path())]).await?;
         repository.load_file("", "", volume).await?;
         swarm_transfer::archive::export(volume, tokio::io::sink()).await?;
-        swarm_transfer::archive::import(volume, tokio::io::empty()).await
+        let keep = swarm_transfer::archive::TopFolder::Keep;
+        swarm_transfer::archive::import(volume, tokio::io::empty(), keep).await.map(drop)
     });
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
-use swarm_client::{Client, Missing, Tar, VolumeOperation, VolumeState};
+use swarm_client::{Client, Imported, Missing, Tar, TopFolder, VolumeOperation, VolumeState};
 use swarm_types::NodeId;
 use swarm_types::disruption::Disruption;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
@@ -22,6 +22,7 @@ use super::operation::{Wait, interrupted};
 use super::report::Meter;
 use super::target::{self, IfDown};
 use crate::output::Printer;
+use crate::prompt;
 use crate::view::volumes::{ClusterVolumes, state};
 
 #[derive(clap::Args, Debug)]
@@ -52,7 +53,8 @@ pub(crate) struct Export {
 
 Examples:
   swarm volume import pg < pg.tar
-  swarm volume import --node w2 -i pg.tar pg")]
+  swarm volume import --node w2 -i pg.tar pg
+  tar -c pgdata | swarm volume import --top-folder strip pg")]
 pub(crate) struct Import {
     /// Read this file [default: read standard input]
     #[arg(long, short, value_name = "FILE")]
@@ -60,6 +62,9 @@ pub(crate) struct Import {
     /// Node that gets the copy; `self` is this one [default: the volume's node]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Strip or keep a folder that has all files of the archive [default: ask]
+    #[arg(long, value_name = "ACTION")]
+    top_folder: Option<TopFolderAction>,
     /// Continue although a task on a node that is down may still write to the old copy
     #[arg(long, short)]
     force: bool,
@@ -67,6 +72,12 @@ pub(crate) struct Import {
     wait: Wait,
     #[arg(value_name = "VOLUME")]
     pub(super) volume: String,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+enum TopFolderAction {
+    Strip,
+    Keep,
 }
 
 pub(super) async fn export(
@@ -168,7 +179,7 @@ pub(super) async fn import(
     let cluster = target::cluster("import", client).await?;
     check_import(&cluster, name)?;
     let node = target::node(&cluster, name, args.node.as_deref(), IfDown::Refuse, client).await?;
-    let copy = upload(node, name, tar, client, out).await;
+    let copy = make_copy(args, node, tar, client, out).await;
     let wanted = VolumeOperation {
         node: Some(node),
         copy: copy.with_context(|| format!("import of volume {name} failed"))?,
@@ -228,26 +239,60 @@ fn check_import(cluster: &ClusterVolumes, name: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the name of the new copy.
+/// Returns the name of the new copy. Only the node sees all of a compressed or piped archive, so a
+/// question about its top folder costs a second upload.
+async fn make_copy(
+    args: &Import,
+    node: NodeId,
+    mut tar: Box<dyn AsyncRead + Send + Unpin>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<String> {
+    let mut wanted = match args.top_folder {
+        None => TopFolder::Unspecified,
+        Some(TopFolderAction::Strip) => TopFolder::Strip,
+        Some(TopFolderAction::Keep) => TopFolder::Keep,
+    };
+    loop {
+        let folder = match upload(node, &args.volume, tar, wanted, client, out).await? {
+            Imported::Copy(name) => return Ok(name),
+            Imported::TopFolder(folder) => folder,
+        };
+        let found = format!(
+            "all files of the archive are in the folder {folder:?}, where a service may not find them"
+        );
+        let advice =
+            "add `--top-folder strip` to import that folder's content, or `--top-folder keep`";
+        let can_read_again = args.input.as_deref().is_some_and(Path::is_file);
+        ensure!(can_read_again && io::stdin().is_terminal(), "{found}; {advice}");
+        out.warn(&found);
+        let question = "Strip that folder, and import its content? [y/N] ";
+        ensure!(prompt::agreed(question, out)?, "nothing was imported; {advice}");
+        wanted = TopFolder::Strip;
+        tar = input(args.input.as_deref()).await?;
+    }
+}
+
 async fn upload(
     node: NodeId,
     name: &str,
     tar: Box<dyn AsyncRead + Send + Unpin>,
+    top_folder: TopFolder,
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<Imported> {
     let (sender, mut sent) = watch::channel(0);
     let mut meter = Meter::default();
     let line = |sent| format!("import of volume {name}: {}", decimal_size(sent));
-    let mut call = client.import_volume(node, name, tar, sender);
-    let copy = loop {
+    let mut call = client.import_volume(node, name, tar, top_folder, sender);
+    let imported = loop {
         tokio::select! {
-            copy = &mut call => break copy?,
+            imported = &mut call => break imported?,
             Ok(()) = sent.changed() => meter.show(line(*sent.borrow()), out),
         }
     };
     out.progress(vec![line(*sent.borrow())]);
-    Ok(copy)
+    Ok(imported)
 }
 
 #[cfg(test)]

@@ -1,0 +1,155 @@
+//! Finds a volume's files in an unpacked archive.
+//!
+//! `tar -c _data` puts them one level too deep, and for a pooled volume it packs only a link. In both
+//! cases a database would start empty.
+
+use std::ffi::OsString;
+use std::fs::{self, File, FileType};
+use std::io;
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{XattrFlags, fgetxattr, flistxattr, fsetxattr};
+
+use crate::Error;
+
+/// A volume's folder on a node has its files in `_data`, and its record beside them.
+const DATA: &str = "_data";
+const RECORD: &str = "volume.json";
+/// Where the link `_data` of a pooled volume leads.
+const POOL: &str = "../.pool";
+/// The kernel's limit for an attribute's value, and for a list of names.
+const MAX_ATTRIBUTE: usize = 64 << 10;
+const INSPECT: &str = "inspect the unpacked archive";
+
+/// What to do if all files of an archive are in one folder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TopFolder {
+    /// Report that folder, unless the archive was packed from inside its parent, as an export is.
+    Report,
+    /// It becomes a folder of the volume.
+    Keep,
+    /// Its content becomes the volume's content.
+    Strip,
+}
+
+/// The entry that holds everything in a folder.
+struct Holder {
+    name: OsString,
+    kind: FileType,
+    is_volume_data: bool,
+}
+
+impl Holder {
+    fn of(folder: &Path) -> io::Result<Option<Self>> {
+        let has_record = folder.join(RECORD).symlink_metadata().is_ok_and(|it| it.is_file());
+        let is_pooled = fs::read_link(folder.join(DATA)).is_ok_and(|it| it.starts_with(POOL));
+        if (has_record || is_pooled)
+            && let Ok(data) = folder.join(DATA).symlink_metadata()
+        {
+            let kind = data.file_type();
+            return Ok(Some(Self { name: DATA.into(), kind, is_volume_data: true }));
+        }
+        let entries = fs::read_dir(folder)?.take(2).collect::<io::Result<Vec<_>>>()?;
+        let [entry] = &entries[..] else { return Ok(None) };
+        let name = entry.file_name();
+        Ok(Some(Self { is_volume_data: name == DATA, name, kind: entry.file_type()? }))
+    }
+}
+
+/// Refuses an archive that is only a link, and applies `wanted` to its top folder. Returns that folder
+/// if the user must decide. `depth` is the number of path components in the archive's first member.
+pub(crate) fn settle(
+    root: &Path,
+    depth: usize,
+    wanted: TopFolder,
+) -> Result<Option<PathBuf>, Error> {
+    let chain = holders(root).map_err(Error::io(INSPECT))?;
+    let path = |length: usize| PathBuf::from_iter(chain[..length].iter().map(|it| &it.name));
+    if chain.last().is_some_and(|it| it.kind.is_symlink()) {
+        let reason = format!("it has only the symbolic link {:?}, and no data", path(chain.len()));
+        let advice =
+            "pack the folder that the link points to: `tar --numeric-owner -C LINK/ -cf FILE .`";
+        return Err(Error::invalid("archive", reason, advice));
+    }
+    let folders = &chain[..chain.iter().take_while(|it| it.kind.is_dir()).count()];
+    // The first member is the folder that the user has packed. Any further ones may belong to the data.
+    let packed = match folders.iter().position(|it| it.is_volume_data) {
+        Some(data) => data + 1,
+        None => depth.min(folders.len()),
+    };
+    match wanted {
+        TopFolder::Keep => Ok(None),
+        TopFolder::Report => Ok((packed > 0).then(|| path(packed))),
+        TopFolder::Strip if folders.is_empty() => {
+            let reason = "it has no single top folder to strip";
+            Err(Error::invalid("archive", reason, "leave out --top-folder"))
+        }
+        TopFolder::Strip => {
+            strip(root, &path(packed.max(1))).map_err(Error::io("strip the top folder"))?;
+            Ok(None)
+        }
+    }
+}
+
+/// The holders from the top down. The kernel's limit for a path bounds their number.
+fn holders(root: &Path) -> io::Result<Vec<Holder>> {
+    let mut folder = root.to_owned();
+    let mut chain = Vec::new();
+    while let Some(holder) = Holder::of(&folder)? {
+        folder.push(&holder.name);
+        let is_folder = holder.kind.is_dir();
+        chain.push(holder);
+        if !is_folder {
+            break;
+        }
+    }
+    Ok(chain)
+}
+
+/// Gives `root` the content and the attributes of `top`. A rename can't do that, because `root` may be a subvolume.
+fn strip(root: &Path, top: &Path) -> io::Result<()> {
+    // A file in `top` may have the name of one of its parents.
+    let aside = tempfile::Builder::new().prefix(".top-").tempdir_in(root)?.keep();
+    fs::rename(root.join(top), &aside)?;
+    let source = File::open(&aside)?;
+    let metadata = source.metadata()?;
+    for parent in top.ancestors().skip(1) {
+        remove_entries(&root.join(parent), &aside)?;
+    }
+    for entry in fs::read_dir(&aside)? {
+        let entry = entry?;
+        fs::rename(entry.path(), root.join(entry.file_name()))?;
+    }
+    let target = File::open(root)?;
+    fchown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
+    copy_attributes(&source, &target)?;
+    target.set_permissions(metadata.permissions())?;
+    fs::remove_dir(&aside)?;
+    target.set_modified(metadata.modified()?)
+}
+
+/// Only a volume's records and empty folders are left around the top folder. Anything else is an error.
+fn remove_entries(folder: &Path, spared: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if !entry.file_type()?.is_dir() {
+            fs::remove_file(entry.path())?;
+        } else if entry.path() != spared {
+            fs::remove_dir(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Includes ACLs.
+fn copy_attributes(source: &File, target: &File) -> io::Result<()> {
+    let mut names = vec![0_u8; MAX_ATTRIBUTE];
+    let mut value = vec![0_u8; MAX_ATTRIBUTE];
+    let length = flistxattr(source, &mut names[..])?;
+    for name in names[..length].split(|it| *it == 0).filter(|it| !it.is_empty()) {
+        let length = fgetxattr(source, name, &mut value[..])?;
+        fsetxattr(target, name, &value[..length], XattrFlags::empty())?;
+    }
+    Ok(())
+}
