@@ -10,6 +10,7 @@ mod moves;
 mod pauses;
 mod placement;
 mod pool_faults;
+mod rescue;
 mod restarts;
 mod restore_points;
 mod space;
