@@ -6,6 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::sys::statvfs::statvfs;
 use node_test::{Ran, until};
 
 use crate::Cluster;
@@ -48,6 +49,27 @@ impl Disk {
         disk.take_over(&cluster.dir().join(node).join("containerd"), "containerd");
         let _ = cluster.dev(&["start", node]).ok();
         disk
+    }
+
+    /// Puts the volumes and the images of a stopped node on one disk, as on most hosts.
+    #[must_use]
+    pub fn for_stopped_host(cluster: &Cluster, node: &str, bytes: u64) -> Self {
+        let disk = Self::create(cluster, node, FileSystem::Ext4, bytes);
+        disk.take_over(&cluster.volume_dir(node), "volumes");
+        disk.take_over(&cluster.dir().join(node).join("containerd"), "containerd");
+        disk
+    }
+
+    /// The bytes that its file system can hold.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        statvfs(&self.mount).map_or(0, |it| it.blocks() * it.fragment_size())
+    }
+
+    /// The bytes that are free.
+    #[must_use]
+    pub fn free(&self) -> u64 {
+        statvfs(&self.mount).map_or(0, |it| it.blocks_free() * it.fragment_size())
     }
 
     fn create(cluster: &Cluster, node: &str, kind: FileSystem, bytes: u64) -> Self {

@@ -167,6 +167,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "swarm update --rebalance-on-return={true|false}; WORK; shutdown {spare-node}; WORK ONCE; heal",
     "WORK; swarm {image|network|volume} prune --force",
     "WORK; ALL: swarm stack stop STACK; swarm {image|network|volume} prune --force; {kill-all|shutdown|drain} {node}; heal",
+    "heal; ALL: fill {with-data} 64 {1|20|20}; WORK; heal; await-space; ALL: free {with-data}",
     "WORK; swarm node lead {node}",
     "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",
     "WORK; heal; swarm backup",

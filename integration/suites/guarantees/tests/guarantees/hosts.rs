@@ -13,7 +13,7 @@ use std::process::{self, Output, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use netns_test::{Cluster, Repository};
+use netns_test::{Cluster, Disk, Repository};
 use nix::sched::{CloneFlags, unshare};
 use node_test::{Ran, program};
 
@@ -24,6 +24,7 @@ use crate::project::{Project, exports, folder_of};
 use crate::registry::Registry;
 use crate::script::{Command, Script, Shape};
 use crate::service::Service;
+use crate::space::MIB;
 use crate::witnesses::{Witness, Witnesses};
 
 /// The time after which any command is interrupted.
@@ -48,6 +49,8 @@ pub(crate) struct Hosts {
     pub(crate) cluster: Cluster,
     pub(crate) shape: Shape,
     pub(crate) addresses: BTreeMap<String, IpAddr>,
+    /// By node; empty unless the script asks for small disks.
+    pub(crate) disks: BTreeMap<String, Disk>,
     /// The nodes with a fault that `heal` has not ended yet.
     pub(crate) faulty: BTreeSet<String>,
     /// The addresses of the nodes whose faults have ended. Replicas may move to them.
@@ -84,7 +87,7 @@ impl Hosts {
         let webhook = Webhook::listen(gateway(&cluster));
         let pulls = script.steps.iter().any(|it| it.line.contains(" registry="));
         let registry = pulls.then(|| Registry::start(dir.path(), witnesses.address));
-        let (faulty, returned, images) = Default::default();
+        let (disks, faulty, returned, images) = Default::default();
         let mut hosts = Self {
             witnesses,
             webhook,
@@ -92,6 +95,7 @@ impl Hosts {
             cluster,
             shape,
             addresses,
+            disks,
             faulty,
             returned,
             images,
@@ -102,6 +106,10 @@ impl Hosts {
             // `up` has started the node without its `/srv`.
             let _ = hosts.dev(&format!("kill {node}")).ok();
             let _ = hosts.dev(&format!("kill --containerd {node}")).ok();
+            if let Some(mib) = shape.disk {
+                let disk = Disk::for_stopped_host(&hosts.cluster, &node, mib * MIB);
+                hosts.disks.insert(node.clone(), disk);
+            }
             let _ = hosts.boot(&node).ok();
         }
         for name in script.images() {

@@ -15,7 +15,7 @@ use crate::hosts::Hosts;
 use crate::registry::Registry;
 use crate::script::{Action, ClusterAction, Fault, Script, StackAction, Step};
 use crate::violation::{Verdict, Violation};
-use crate::{alerts, faults, healing};
+use crate::{alerts, faults, healing, space};
 
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -169,6 +169,7 @@ impl Run<'_> {
                 }
                 *loss = previous_loss;
             }
+            ClusterAction::AwaitSpace => space::await_return(hosts)?,
             ClusterAction::RateLimit => hosts.registry.iter_mut().for_each(Registry::limit),
             ClusterAction::SaveState => faults::save_state(hosts),
             ClusterAction::RestoreState => faults::restore_state(hosts)?,

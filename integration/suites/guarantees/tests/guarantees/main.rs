@@ -2,7 +2,7 @@
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
 //! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`],
-//! [`undo`] and [`healing`]. They read only the output of commands, the alerts and the reports of the [`witnesses`].
+//! [`undo`], [`space`] and [`healing`]. They read only the output of commands, the alerts, the disks and the reports of the [`witnesses`].
 
 #![cfg(test)]
 
@@ -30,6 +30,7 @@ mod scene;
 mod script;
 mod service;
 mod shrink;
+mod space;
 mod stack;
 mod stops;
 mod undo;

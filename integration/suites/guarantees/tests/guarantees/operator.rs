@@ -21,6 +21,8 @@ const STACKS: [&str; 6] = ["blog", "chat", "docs", "mail", "shop", "wiki"];
 const ROUNDS: usize = 3;
 const ACTIONS_PER_ROUND: usize = 3;
 const NEWEST_IMAGE: u32 = 4;
+/// Half of it holds all images, and the live data of all stacks with its copies.
+const SMALL_DISK_MIB: u64 = 4000;
 /// What an image declares. Each combination is another image that all nodes must load.
 const DECLARATIONS: [&str; 6] = ["", "", "", "-mounted-port", "-scratch-ports", "-mounted-check"];
 
@@ -42,8 +44,8 @@ struct Operator {
 pub(crate) fn draw(seed: u64) -> Script {
     let mut random = StdRng::seed_from_u64(seed);
     let (managers, workers) = *[(3, 0), (1, 2)].choose(&mut random).unwrap();
-    let shape =
-        Shape { managers, workers, mtu: *[1500, 1500, 1420, 1280].choose(&mut random).unwrap() };
+    let mtu = *[1500, 1500, 1420, 1280].choose(&mut random).unwrap();
+    let shape = Shape { managers, workers, mtu, disk: None };
     let mut operator = Operator { random, script: Script { shape, steps: Vec::new() } };
     let mut users = STACKS.map(|name| operator.user(name));
     let possible =
@@ -68,6 +70,9 @@ pub(crate) fn draw(seed: u64) -> Script {
                 operator.push(&line);
             }
         }
+    }
+    if operator.script.steps.iter().any(|it| it.line == "await-space") {
+        operator.script.shape.disk = Some(SMALL_DISK_MIB);
     }
     operator.script
 }

@@ -20,6 +20,8 @@ pub(crate) struct Shape {
     pub(crate) managers: u8,
     pub(crate) workers: u8,
     pub(crate) mtu: u16,
+    /// The size of each node's disk in MiB; `None` leaves them on the disk of this machine.
+    pub(crate) disk: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -40,6 +42,14 @@ pub(crate) enum StackAction {
     Run(Command),
     /// The processes of this service exit with 1.
     Crash(String, Mishap),
+    /// The service writes a file to its store, again and again.
+    Fill {
+        service: String,
+        mib: u64,
+        times: u32,
+    },
+    /// The service deletes that file.
+    Free(String),
     /// Waits for the next snapshot, and notes the time.
     Mark,
     /// From now on, no request to this published port may fail.
@@ -62,6 +72,8 @@ pub(crate) enum ClusterAction {
     PowerOff(String, Vec<(String, String)>),
     /// Waits until the alerts about the last `power-off` are due.
     AwaitAlert,
+    /// Waits until the nodes have given back the space that they owe their hosts.
+    AwaitSpace,
     /// The registry answers 429 until `heal`.
     RateLimit,
     Heal,
@@ -207,12 +219,17 @@ fn setting<T: FromStr>(word: &str, key: &str) -> Option<T> {
 }
 
 fn parse_shape(line: &str) -> Option<Shape> {
-    let ["hosts", managers, workers, mtu] = line.split(' ').collect::<Vec<_>>()[..] else {
-        return None;
+    let words = Vec::from_iter(line.split(' '));
+    let (managers, workers, mtu, disk) = match words[..] {
+        ["hosts", managers, workers, mtu] => (managers, workers, mtu, None),
+        ["hosts", managers, workers, mtu, disk] => {
+            (managers, workers, mtu, Some(setting(disk, "disk=")?))
+        }
+        _ => return None,
     };
     let managers = setting(managers, "managers=")?;
     let workers = setting(workers, "workers=")?;
-    Some(Shape { managers, workers, mtu: setting(mtu, "mtu=")? })
+    Some(Shape { managers, workers, mtu: setting(mtu, "mtu=")?, disk })
 }
 
 fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
@@ -228,6 +245,12 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
         ["remove", service] => StackAction::Edit(Edit::Remove(service.into())),
         ["crash", service] => StackAction::Crash(service.into(), Mishap::Crash),
         ["drop-rows", service] => StackAction::Crash(service.into(), Mishap::DropRows),
+        ["fill", service, mib, ref times @ ..] if times.len() <= 1 => StackAction::Fill {
+            service: service.into(),
+            mib: mib.parse().ok()?,
+            times: times.first().unwrap_or(&"1").parse().ok()?,
+        },
+        ["free", service] => StackAction::Free(service.into()),
         ["mark"] => StackAction::Mark,
         ["await-standby", volume] => StackAction::AwaitStandby(volume.into()),
         ["move-tag", service] => StackAction::MoveTag(service.into()),
@@ -249,6 +272,7 @@ fn parse_cluster_action(words: &[&str]) -> Option<ClusterAction> {
             ClusterAction::PowerOff(node.into(), pairs.collect::<Option<_>>()?)
         }
         (["await-alert"], _) => ClusterAction::AwaitAlert,
+        (["await-space"], _) => ClusterAction::AwaitSpace,
         (["rate-limit"], _) => ClusterAction::RateLimit,
         (["heal"], _) => ClusterAction::Heal,
         (["save-state"], _) => ClusterAction::SaveState,
@@ -289,8 +313,9 @@ fn parse_command(words: &[&str]) -> Option<Command> {
 
 impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Shape { managers, workers, mtu } = self.shape;
-        writeln!(f, "hosts managers={managers} workers={workers} mtu={mtu}")?;
+        let Shape { managers, workers, mtu, disk } = self.shape;
+        let disk = disk.map(|it| format!(" disk={it}")).unwrap_or_default();
+        writeln!(f, "hosts managers={managers} workers={workers} mtu={mtu}{disk}")?;
         self.steps.iter().try_for_each(|it| writeln!(f, "{}", it.line))
     }
 }

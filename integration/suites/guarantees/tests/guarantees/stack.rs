@@ -16,7 +16,7 @@ use crate::stops::{self, RunState};
 use crate::undo::{self, Mark, Restore};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
-use crate::{alerts, isolation, members, pulls, releases, within};
+use crate::{alerts, isolation, members, pulls, releases, space, within};
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both. It also
 /// shows Docker's quick update of a new service as part of its creation.
@@ -230,6 +230,10 @@ impl Stack {
                     });
                 }
             }
+            StackAction::Fill { service, mib, times } => {
+                space::fill(hosts, &self.project.name, service, *mib, *times)?;
+            }
+            StackAction::Free(service) => space::free(hosts, &self.project.name, service)?,
             StackAction::Visit(port) => {
                 let server = (hosts.addresses["m1"], *port).into();
                 self.visitors = Some(Load::start(vec![(hosts.cluster.netns("m1"), server)]));
@@ -311,6 +315,7 @@ impl Stack {
         for event in &self.events[first..] {
             isolation::check(hosts, event, &self.events[..first])?;
             members::check(&hosts.history(&name), event, &self.events[..first])?;
+            space::check_command(hosts, event)?;
             check_expected(event)?;
             undo::check(hosts, event, &self.events[..first], self.mark.as_ref())?;
             self.run_state = self.run_state.after(hosts, event);
