@@ -14,6 +14,8 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use crate::Error;
+
 /// Reads must not count as changes, and the pool holds files that other nodes sent.
 pub(crate) const FLAGS: MsFlags =
     MsFlags::MS_NOATIME.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV);
@@ -21,6 +23,16 @@ pub(crate) const FLAGS: MsFlags =
 pub(crate) fn is_mounted(path: &Path) -> bool {
     statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
         .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+/// A host that was restored from a file-level backup has its volumes here, and a new pool would hide them.
+pub(crate) fn require_empty(path: &Path) -> Result<(), Error> {
+    if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
+        let reason = "it is a plain folder with files, as after a restore of the host; \
+                      see docs/guides/install.md to make them plain volumes";
+        return Err(Error::Damaged { path: path.to_owned(), reason: reason.into() });
+    }
+    Ok(())
 }
 
 pub(crate) fn prepare(path: &Path) -> io::Result<()> {

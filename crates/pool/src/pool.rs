@@ -289,6 +289,7 @@ impl Pool {
         }
         // Without this program, the node could neither send nor receive a snapshot.
         program::run(Command::new("btrfs").arg("version"))?;
+        mount_point::require_empty(&self.root)?;
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.volume_dir);
         created.map_err(Error::io("create the volume directory"))?;
         if let Some(disk) = &self.other_disk {

@@ -137,6 +137,19 @@ fn snapshots_do_not_change_under_direct_writers() {
 
 #[test]
 #[ignore = "needs root"]
+fn new_pool_never_hides_restored_files() {
+    let rig = Rig::ext4(320);
+    sh(&rig.disk, "mkdir -p .pool/volume/data; printf kept >.pool/volume/data/row");
+
+    let result = rig.pool.create();
+
+    assert!(matches!(result, Err(Error::Damaged { .. })), "{result:?}");
+    rig.assert_row("volume");
+    assert!(!rig.file().exists());
+}
+
+#[test]
+#[ignore = "needs root"]
 fn nested_subvolume_fails_the_snapshot_by_name() {
     let rig = Rig::ext4(320);
     let volume = rig.volume();

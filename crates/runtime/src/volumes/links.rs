@@ -42,15 +42,15 @@ pub(super) fn create(
     create_to(dir, folder, name, &new_key(volume))
 }
 
-/// As [`create`], for a read-only snapshot. Its path has a suffix by which a backup of the host can
-/// exclude it, and by which an admin can tell it from the live files.
+/// As [`create`], for a read-only snapshot. Its key begins with `@`, as no volume's name does. So a
+/// backup of the host can exclude it, even with a tool whose `*` also matches a slash.
 pub(super) fn create_for_snapshot(
     dir: &Path,
     folder: &Path,
     name: &str,
     volume: &str,
 ) -> Result<PathBuf, Error> {
-    create_to(dir, folder, name, &format!("{}.snapshot", new_key(volume)))
+    create_to(dir, folder, name, &format!("@{}", new_key(volume)))
 }
 
 fn new_key(volume: &str) -> String {
