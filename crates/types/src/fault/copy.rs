@@ -80,7 +80,8 @@ faults! {
         /// The volume contains a btrfs subvolume, whose files a snapshot would omit.
         NestedSubvolume "nested_subvolume" { path: String }
             => format!("a snapshot would omit the nested subvolume {path:?}"),
-            "stop the volume's containers, and make it a plain directory: `cp -a DIR DIR.new && rm -r DIR && mv DIR.new DIR`";
+            "stop the volume's containers, set the shell variable d to that path, and make it a plain directory: \
+             `t=$(mktemp -d \"$d.XXXXXX\") && cp -aT \"$d\" \"$t\" && rm -r \"$d\" && mv -T \"$t\" \"$d\"`";
         /// The copy needs a snapshot, but the volume is a plain directory.
         NotPooled "volume_not_pooled" { volume: String }
             => format!("volume {volume} is not in the pool"), "wait for its conversion";

@@ -66,7 +66,7 @@ fn guide_rescues_the_last_write_from_a_dead_hosts_pool_file() {
 
     for packed in ["pg/_data", "pg", "-C pg ."] {
         let ran = rig.sh(&format!("tar -C {volumes} -c {packed} | {import} pg"));
-        assert!(ran.refusal().contains("only the symbolic link"), "{ran}");
+        assert!(ran.refusal().contains("but no data"), "{ran}");
     }
     let script = documented("databases.md", "## Rescue the files from a disk")
         .replace("/mnt/var/lib/swarm/volumes", &volumes)
@@ -111,13 +111,14 @@ fn import_asks_about_a_top_folder() {
 
 #[test]
 #[ignore = "needs root"]
-fn host_backup_with_the_guides_exclusions_reads_a_pooled_volume_once() {
+fn host_backup_with_the_guides_exclusions_reads_a_pooled_volume_once_and_restores_it() {
     let rig = Rig::new();
-    let _disk = rig.pooled_database();
-    fs::write(rig.file("w1", "pg", "table"), vec![7; 8 << 20]).unwrap();
+    let disk = rig.pooled_database();
+    fs::write(rig.file("w1", "pg", "@table.snapshot"), vec![7; 8 << 20]).unwrap();
     until("history has the table twice", || {
         let history = rig.pool("w1").history();
-        let count = history.iter().filter(|(_, files)| files.join("table").exists()).count();
+        let count =
+            history.iter().filter(|(_, files)| files.join("@table.snapshot").exists()).count();
         if count >= 2 { Ok(()) } else { Err(format!("{history:?}")) }
     });
     let guide = documented("install.md", "## Backups of the whole host");
@@ -135,6 +136,15 @@ fn host_backup_with_the_guides_exclusions_reads_a_pooled_volume_once() {
         let ran = rig.sh(&tool.replace("ARGUMENTS", &format!("{options} {volumes}")));
         assert_eq!(ran.ok().parse::<u64>().unwrap() / MIB, 8, "{ran}");
     }
+
+    let _ = rig.sh(&format!("tar -cPf host.tar {options} {volumes}")).ok();
+    disk.cut_power(&rig.cluster, "w1");
+    let _ = rig.sh(&format!("chattr -i {volumes}/.pool; rm -r {volumes}; tar -xPf host.tar")).ok();
+    let repair = documented("install.md", "After you restore such a backup");
+    let _ = rig.sh(&repair.replace("/var/lib/swarm/volumes", &volumes)).ok();
+    rig.dev("start w1");
+
+    rig.shows("exec db.1 stat -c %s /data/@table.snapshot", "8388608");
 }
 
 #[test]
@@ -146,9 +156,9 @@ fn advice_replaces_a_nested_subvolume() {
     let _ = rig.sh(&format!("btrfs subvolume create {nested}; printf kept >{nested}/row")).ok();
 
     let refused = rig.swarm("volume export -o pg.tar pg");
-    let advice = refused.refusal().split('`').find(|it| it.starts_with("cp ")).unwrap();
+    let advice = refused.refusal().split('`').find(|it| it.contains("cp -a")).unwrap();
     let path = refused.refusal().split('"').nth(1).unwrap();
-    let _ = rig.sh(&advice.replace("DIR", path)).ok();
+    let _ = rig.sh(&format!("d='{path}'; {advice}")).ok();
 
     assert_eq!(rig.sh("swarm volume export pg | tar -xO ./nested/row").ok(), "kept");
 }
