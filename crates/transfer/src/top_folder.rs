@@ -3,8 +3,8 @@
 //! `tar -c _data` puts them one level too deep, and for a pooled volume it packs only a link. In both
 //! cases a database would start empty.
 
-use std::ffi::OsString;
-use std::fs::{self, File, FileType};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, DirEntry, File, FileType};
 use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
@@ -50,14 +50,22 @@ impl Holder {
             let kind = data.file_type();
             return Ok(Some(Self { name: DATA.into(), kind, is_volume_data: true }));
         }
-        let entries = fs::read_dir(folder)?.take(2).collect::<io::Result<Vec<_>>>()?;
+        let counts =
+            |it: &io::Result<DirEntry>| !it.as_ref().is_ok_and(|it| is_litter(&it.file_name()));
+        let entries =
+            fs::read_dir(folder)?.filter(counts).take(2).collect::<io::Result<Vec<_>>>()?;
         let [entry] = &entries[..] else { return Ok(None) };
         let name = entry.file_name();
         Ok(Some(Self { is_volume_data: name == DATA, name, kind: entry.file_type()? }))
     }
 }
 
-/// Refuses an archive that is only a link, and applies `wanted` to its top folder. Returns that folder
+/// What macOS or `mkfs` leave beside a folder.
+fn is_litter(name: &OsStr) -> bool {
+    name.as_encoded_bytes().starts_with(b"._") || name == ".DS_Store" || name == "lost+found"
+}
+
+/// Refuses an archive that has only links, and applies `wanted` to its top folder. Returns that folder
 /// if the user must decide. `depth` is the number of path components in the archive's first member.
 pub(crate) fn settle(
     root: &Path,
@@ -66,8 +74,14 @@ pub(crate) fn settle(
 ) -> Result<Option<PathBuf>, Error> {
     let chain = holders(root).map_err(Error::io(INSPECT))?;
     let path = |length: usize| PathBuf::from_iter(chain[..length].iter().map(|it| &it.name));
-    if chain.last().is_some_and(|it| it.kind.is_symlink()) {
-        let reason = format!("it has only the symbolic link {:?}, and no data", path(chain.len()));
+    let link = match chain.last() {
+        Some(last) if last.is_volume_data && last.kind.is_symlink() => Some(path(chain.len())),
+        // A volume of links is possible, but the user must say so.
+        _ if wanted == TopFolder::Keep => None,
+        _ => link_without_files(root).map_err(Error::io(INSPECT))?,
+    };
+    if let Some(link) = link {
+        let reason = format!("it has the symbolic link {link:?}, but no data");
         let advice =
             "pack the folder that the link points to: `tar --numeric-owner -C LINK/ -cf FILE .`";
         return Err(Error::invalid("archive", reason, advice));
@@ -90,6 +104,26 @@ pub(crate) fn settle(
             Ok(None)
         }
     }
+}
+
+/// One of the links in a tree that has only links and folders.
+fn link_without_files(root: &Path) -> io::Result<Option<PathBuf>> {
+    let mut link = None;
+    let mut pending = vec![PathBuf::new()];
+    while let Some(folder) = pending.pop() {
+        for entry in fs::read_dir(root.join(&folder))? {
+            let entry = entry?;
+            let kind = entry.file_type()?;
+            if kind.is_dir() {
+                pending.push(folder.join(entry.file_name()));
+            } else if kind.is_symlink() {
+                link = Some(folder.join(entry.file_name()));
+            } else if !is_litter(&entry.file_name()) {
+                return Ok(None);
+            }
+        }
+    }
+    Ok(link)
 }
 
 /// The holders from the top down. The kernel's limit for a path bounds their number.
@@ -129,14 +163,27 @@ fn strip(root: &Path, top: &Path) -> io::Result<()> {
     target.set_modified(metadata.modified()?)
 }
 
-/// Only a volume's records and empty folders are left around the top folder. Anything else is an error.
+/// Removes what a node keeps beside `_data`: JSON records, empty marks, and links to snapshots. Any other
+/// file would be lost, so it is an error.
 fn remove_entries(folder: &Path, spared: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if !entry.file_type()?.is_dir() {
-            fs::remove_file(entry.path())?;
-        } else if entry.path() != spared {
-            fs::remove_dir(entry.path())?;
+        let path = entry.path();
+        if path == spared {
+            continue;
+        }
+        let name = entry.file_name();
+        let metadata = entry.metadata()?;
+        let is_record = path.extension().is_some_and(|it| it == "json");
+        let has_no_data =
+            is_record || is_litter(&name) || metadata.is_symlink() || metadata.len() == 0;
+        if metadata.is_dir() && fs::read_dir(&path)?.next().is_none() {
+            fs::remove_dir(path)?;
+        } else if !metadata.is_dir() && has_no_data {
+            fs::remove_file(path)?;
+        } else {
+            let name = name.display();
+            return Err(io::Error::other(format!("{name} is outside of it, and would be lost")));
         }
     }
     Ok(())

@@ -110,17 +110,22 @@ async fn import_of_only_a_link_is_refused() {
     sh(
         host.path(),
         "mkdir -p v/pg other; ln -s ../.pool/pg-1/data v/pg/_data; touch v/pg/copy.json
-         ln -s /etc other/link",
+         ln -s /etc other/a; ln -s /etc other/b",
     );
-    for packed in ["-C v/pg _data", "-z v/pg/_data", "v/pg", "-C v/pg .", "v", "-C other ."] {
+    for packed in ["-C v/pg _data", "-z v/pg/_data", "v/pg", "-C v/pg .", "v"] {
         for wanted in [TopFolder::Report, TopFolder::Keep, TopFolder::Strip] {
             let copy = tempdir().unwrap();
             let tar = sh(host.path(), &format!("tar -c {packed}"));
 
             let error = archive::import(copy.path(), tar.as_slice(), wanted).await.unwrap_err();
 
-            assert!(error.to_string().contains("only the symbolic link"), "{packed}: {error}");
+            assert!(error.to_string().contains("but no data"), "{packed}: {error}");
         }
+    }
+    let links = sh(host.path(), "tar -c other/a other/b");
+    for (wanted, is_taken) in [(TopFolder::Report, false), (TopFolder::Keep, true)] {
+        let copy = tempdir().unwrap();
+        assert_eq!(archive::import(copy.path(), links.as_slice(), wanted).await.is_ok(), is_taken);
     }
 }
 
@@ -130,7 +135,8 @@ async fn import_reports_and_strips_the_folder_that_was_packed() {
     let host = tempdir().unwrap();
     sh(
         host.path(),
-        "mkdir -p v/pg/_data/pgdata lib/db/db; touch v/pg/volume.json v/pg/_data/pgdata/a lib/db/db/a",
+        "mkdir -p v/pg/_data/pgdata lib/db/db; touch v/pg/volume.json v/pg/_data/pgdata/a lib/db/db/a
+         echo attributes >lib/._db",
     );
     for (packed, top, stripped) in [
         ("-C v/pg _data", Some("_data"), "./pgdata/a"),
@@ -139,6 +145,7 @@ async fn import_reports_and_strips_the_folder_that_was_packed() {
         ("-C v/pg .", Some("_data"), "./pgdata/a"),
         ("lib/db", Some("lib/db"), "./db/a"),
         ("-C lib db", Some("db"), "./db/a"),
+        ("-C lib ._db db", Some("db"), "./db/a"),
         ("lib/db/db/a", Some("lib/db/db"), "./a"),
         ("-C v/pg/_data .", None, "./a"),
     ] {
@@ -152,10 +159,16 @@ async fn import_reports_and_strips_the_folder_that_was_packed() {
         let left = String::from_utf8(sh(copy.path(), "find . -type f -o -empty")).unwrap();
         assert_eq!(left.trim(), stripped, "{packed}");
     }
-    let copy = tempdir().unwrap();
-    let two = sh(host.path(), "tar -c v lib");
-    let error = archive::import(copy.path(), two.as_slice(), TopFolder::Strip).await.unwrap_err();
-    assert!(error.to_string().contains("no single top folder"), "{error}");
+    for (script, reason) in [
+        ("tar -c v lib", "no single top folder"),
+        ("echo rows >v/pg/dump.sql; tar -c v/pg", "dump.sql is outside"),
+    ] {
+        let copy = tempdir().unwrap();
+        let tar = sh(host.path(), script);
+        let error =
+            archive::import(copy.path(), tar.as_slice(), TopFolder::Strip).await.unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+    }
 }
 
 #[tokio::test]

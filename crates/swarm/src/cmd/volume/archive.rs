@@ -62,7 +62,7 @@ pub(crate) struct Import {
     /// Node that gets the copy; `self` is this one [default: the volume's node]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Strip or keep a folder that has all files of the archive [default: ask]
+    /// Strip or keep a folder that has all files of the archive [default: ask with --input, else fail]
     #[arg(long, value_name = "ACTION")]
     top_folder: Option<TopFolderAction>,
     /// Continue although a task on a node that is down may still write to the old copy
