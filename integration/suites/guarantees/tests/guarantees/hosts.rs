@@ -28,7 +28,7 @@ use crate::space::MIB;
 use crate::witnesses::{Witness, Witnesses};
 
 /// The time after which any command is interrupted.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// The exit codes of `timeout` after SIGINT and after SIGKILL.
 const TIMED_OUT: [i32; 2] = [124, 137];
 /// Replicas move for 15 minutes after a return. The rest is for the reconnection and the judged command.

@@ -47,6 +47,9 @@ pub(crate) fn build(image: &str, judge: SocketAddr, serial: usize) -> Image {
     let mut own = Tree::default();
     own.add_file("image", 0o644, number(image).unwrap().to_string().into());
     own.add_file("build", 0o644, serial.to_string().into());
+    if tag_words(image).any(|it| it == "large") {
+        own.add_file("padding", 0o644, vec![0; 64 << 20]);
+    }
     for word in tag_words(image) {
         let Some(volume) = ImageVolume::parse(word) else { continue };
         own.add_file("volume", 0o644, word.into());
@@ -69,6 +72,7 @@ fn config(image: &str) -> Config {
     let mut config = Config { entrypoint: Vec::new(), cmd: vec!["/witness".into()], ..base };
     for word in tag_words(image).skip(1) {
         match word {
+            "large" => {}
             "port" => config.exposed = vec![format!("{PORT}/tcp")],
             "ports" => config.exposed = vec![format!("{PORT}/tcp"), "9000/tcp".into()],
             "check" => {

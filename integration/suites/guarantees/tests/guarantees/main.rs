@@ -2,7 +2,8 @@
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
 //! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`],
-//! [`undo`], [`space`] and [`healing`]. They read only the output of commands, the alerts, the disks and the reports of the [`witnesses`].
+//! [`undo`], [`space`] and [`healing`]. They read only the output of commands, the alerts, the disks
+//! and the reports of the [`witnesses`].
 
 #![cfg(test)]
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use netns_test::{Disk, Pool};
 
-use crate::hosts::Hosts;
+use crate::hosts::{COMMAND_TIMEOUT, Hosts};
 use crate::stack::Event;
 use crate::violation::{Verdict, Violation};
 use crate::{releases, within};
@@ -44,19 +44,27 @@ pub(crate) fn free(hosts: &Hosts, stack: &str, service: &str) -> Verdict {
     run_in(hosts, stack, service, &format!("rm -f {BALLAST}"))
 }
 
-/// Does nothing during a fault, or if the service has no store. Either can happen in a random script.
+/// Does nothing during a fault, or if the cluster has no such service with a store. Either can happen in a
+/// random script.
 fn run_in(hosts: &Hosts, stack: &str, service: &str, script: &str) -> Verdict {
     assert!(!hosts.disks.is_empty(), "a writer needs `disk=` in the first line");
     let task = format!("{stack}_{service}");
+    let has_store = || {
+        let serving = hosts.serving(stack);
+        serving.iter().any(|it| it.release.service == service && it.found.is_some())
+    };
+    let program = hosts.file("bin/swarm");
+    let seconds = COMMAND_TIMEOUT.as_secs().to_string();
     // An earlier command may still replace the task. The outer error retries, and the inner one doesn't.
     within(releases::GRACE, || {
-        let serving = hosts.serving(stack);
-        let has_store =
-            serving.iter().any(|it| it.release.service == service && it.found.is_some());
-        if !has_store || !hosts.faulty.is_empty() {
+        let awaited = || within(releases::GRACE, || has_store().then_some(()).ok_or(()));
+        if !hosts.faulty.is_empty() || awaited().is_err() {
+            println!("{stack}| no writer runs in {task}");
             return Ok(Ok(()));
         }
-        let ran = hosts.cluster.swarm("m1", &["exec", &task, "sh", "-ec", script]);
+        let ran = hosts.cluster.dev(&[
+            "exec", "m1", "--", "timeout", &seconds, &program, "exec", &task, "sh", "-ec", script,
+        ]);
         if ran.code == Some(0) {
             return Ok(Ok(()));
         }
