@@ -113,8 +113,8 @@ async fn devices_and_mounts_are_skipped_and_a_full_disk_fails() {
     let error = copy(&folders, &["big"]).await.unwrap_err().to_string();
     assert!(error.contains("No space left"), "{error}");
 
-    sh(&disk.path, "rm */target/big; echo x > f");
-    sh(&folders.target, "mkdir disk");
+    sh(&folders.target, "rm big; mkdir disk");
+    sh(&disk.path, "echo x > f");
     folders.source = disk.path.parent().unwrap().to_owned();
     assert_eq!(copy(&folders, &["disk/f"]).await.unwrap().1.len(), 1);
 }

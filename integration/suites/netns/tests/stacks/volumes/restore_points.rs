@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use netns_test::Cluster;
+use netns_test::{Cluster, Repository};
 use node_test::until;
 
 use super::Rig;
@@ -98,4 +98,26 @@ fn restore_point_shows_one_instant_of_two_nodes_before_the_release() {
         let [even, odd] = rig.counts(&version.to_string(), version);
         assert!(even >= before[0] && even.abs_diff(odd) == 1, "{even} and {odd}, after {before:?}");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn stack_backup_shows_one_instant_of_plain_volumes_on_two_nodes() {
+    let cluster = Cluster::up(1);
+    cluster.load_image();
+    let _ = Repository::set_up(&cluster);
+    let rig = Rig { folder: Folder::new(&cluster, "m1"), cluster };
+    fs::create_dir(rig.folder.path("relay")).unwrap();
+    rig.folder.write("relay/version", "0");
+    rig.folder.write("compose.yaml", &RELAY.replace("swarm.volume.history: 1h, ", ""));
+    rig.run("stack deploy -c compose.yaml relay");
+    let before = rig.counts("", 1);
+
+    rig.run("stack backup relay");
+
+    for (_, volume) in VOLUMES {
+        rig.run(&format!("volume restore --as {volume}1 {volume}"));
+    }
+    let [even, odd] = rig.counts("1", 1);
+    assert!(even >= before[0] && even.abs_diff(odd) == 1, "{even} and {odd}, after {before:?}");
 }
