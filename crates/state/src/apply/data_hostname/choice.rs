@@ -145,7 +145,7 @@ fn likeness(candidate: &Candidate<'_>, record: &Recorded<'_>) -> Option<Likeness
 fn program(image: &str, service: &str) -> Option<String> {
     let image: ImageRef = image.parse().ok()?;
     let name = image.path().rsplit('/').next()?.replace('_', "-");
-    let is_build = service.contains('_') && name == service.to_lowercase().replace('_', "-");
+    let is_build = service.contains('_') && name == service.to_ascii_lowercase().replace('_', "-");
     (!is_build).then_some(name)
 }
 
