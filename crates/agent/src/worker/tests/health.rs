@@ -38,7 +38,7 @@ async fn default_check_gets_extra_probes_that_never_count_as_failures() {
         let began = tokio::time::Instant::now();
 
         bench.assign(&[&task]).await;
-        bench.fake.until(|world| world.count("probe", task.id) >= failures).await;
+        tokio::time::sleep_until(began + Duration::from_millis(seconds * 1000 - 500)).await;
         bench.fake.change(|world| world.probe = Some(passed()));
 
         assert_eq!(bench.reached(&task, TaskState::Running).await.state, TaskState::Running);
