@@ -169,9 +169,7 @@ async fn change_labels(
             );
             let question = format!("With this change, {effect}. Continue? [y/N] ");
             ensure!(prompt::agreed(question, out)?, "no label was changed: that was not confirmed");
-            let mut warnings = send(LeavingPool::Allow).await?;
-            warnings.retain(|it| !effect.to_string().contains(it));
-            warnings
+            send(LeavingPool::Allow).await?
         }
         answer => answer?,
     };
