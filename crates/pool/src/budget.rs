@@ -106,8 +106,10 @@ impl Budget {
         if self.size < leaving(self.spare(), self.headroom()) && self.size < affordable {
             return affordable;
         }
+        // On a full disk, the pool cannot take back what it gives, so its writers keep some space.
+        let kept = (2 * margin).max(MIN_SIZE);
         // The gaps keep the file from shrinking and growing in turns.
-        let smaller = affordable.max((self.used + 2 * margin).next_multiple_of(STEP)).max(MIN_SIZE);
+        let smaller = affordable.max((self.used + kept).next_multiple_of(STEP));
         let gap = if self.is_space_wanted() { margin / 2 } else { generous / 2 };
         if self.size >= smaller + gap { smaller } else { self.size }
     }
@@ -274,6 +276,7 @@ mod tests {
             ("a mostly empty file shrinks", pool(150_000, 0, 60_000, 1000), 7920),
             ("a short host takes the spare space", pool(40_000, 30_000, 8000, 2000), 5488),
             ("but not what live data needs", pool(40_000, 31_900, 8000, 4000), 5520),
+            ("even on a tiny, full disk", pool(3072, 2048, 1024, 128), 384),
         ] {
             assert_eq!(budget.file_size() / MIB, expected, "{case}");
         }

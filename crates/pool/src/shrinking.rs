@@ -50,9 +50,15 @@ impl Layout {
         // btrfs may allocate another chunk during the cut, and that one must fit too.
         let beyond_chunks = self.last.end() + new_chunk(self.budget.size);
         match moves {
-            Moves::Possible => beyond_chunks.max(self.allocated + working_room(self.budget.size)),
+            Moves::Possible => beyond_chunks.max(self.size_for_move(self.budget.size)),
             Moves::GivenUp => beyond_chunks,
         }
+    }
+
+    /// The size with which a file of about `size` has room to move its last chunk. That chunk is larger
+    /// than a new one if the file has shrunk since.
+    fn size_for_move(&self, size: u64) -> u64 {
+        self.allocated + working_room(size) + self.last.length.saturating_sub(new_chunk(size))
     }
 
     /// Each step is a commit at least, so it must gain something.
@@ -73,7 +79,7 @@ impl Layout {
             return None;
         }
         let mut size = self.budget.size;
-        while size < self.allocated + working_room(size) {
+        while size < self.size_for_move(size) {
             size += STEP;
         }
         // A fragmented pool has allocated all its space, however much is free.
