@@ -194,8 +194,9 @@ fn history_gives_way_to_live_data_within_the_stack_that_holds_the_space() {
         rig.save_row("w1", "hog_data", &version.to_string());
     }
 
+    // The host is short of space too, so little of the hog's history stays.
     let is_kept = |row| rig.snapshot_with_row("w1", row).is_some();
-    assert_eq!(["oldest", "0", "15"].map(is_kept), [true, false, true]);
+    assert_eq!(["oldest", "0", "19"].map(is_kept), [true, false, true]);
     rig.shows("doctor", "reaches back");
 
     let _filler = rig.pool("w1").fill("hog_data");
