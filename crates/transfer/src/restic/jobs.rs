@@ -26,6 +26,15 @@ pub(super) const CLUSTER_DEPTH: usize = 1;
 const MAX_REMOVED: usize = 1000;
 
 impl Repository {
+    /// Does the first step of a volume's backup, which shows that the repository answers and accepts the keys.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::check`], except that a missing repository is created.
+    pub async fn open(&self) -> Result<(), Error> {
+        self.unlock_or_create(VOLUME_DEPTH).await
+    }
+
     /// Saves `folder` as `/data`, or a part of it as `/data/PATH`. Creates a missing repository.
     ///
     /// Without a path, `folder` must not change during the backup. `on_progress` gets the number of
@@ -57,7 +66,7 @@ impl Repository {
             Some(path) => crate::space::bytes_of(folder, path).await?,
             None => options.bytes,
         };
-        self.unlock_or_create(VOLUME_DEPTH).await?;
+        self.open().await?;
         let tags = format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{bytes}", options.id);
         let rate_limit = options.rate_limit.map(|rate| rate.div_ceil(1024));
         let mut parent = self.prepare_parent(folder, options).await.unwrap_or_else(|error| {

@@ -35,6 +35,12 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let staging = job.staging_dir().await?;
     let whole = sources.iter().zip(&policies).filter(|(_, policy)| policy.path.is_none());
     let whole: Vec<_> = whole.map(|(source, _)| source.clone()).collect();
+    // A long freeze would be in vain if the repository is down. All volumes share its server.
+    if let Some(repository) = repositories.first()
+        && whole.iter().any(|it| !it.is_pooled)
+    {
+        repository.open().await?;
+    }
     let Taken { mut snapshot, span, mut result } = barrier::take(job, &whole, &staging).await?;
     let mut folders = Vec::new();
     for source in sources {

@@ -164,3 +164,28 @@ fn backup_of_a_pooled_volume_builds_on_the_previous_one_without_a_pause() {
     rig.has_row("w2", "copy", "two");
     rig.has_no_staging("w1");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn backup_freezes_nothing_while_its_repository_is_gone() {
+    let rig = Rig::new();
+    let _ = Repository::set_up(&rig.cluster);
+    rig.run(
+        "service create -d --name db --network host --constraint node.hostname==w1 \
+         --mount source=pg,target=/data db:1",
+    );
+    rig.runs_on("w1", 1);
+    rig.run("volume backup pg");
+    let repository = rig.cluster.dir().join("repository");
+    fs::rename(&repository, rig.cluster.dir().join("away")).unwrap();
+
+    let backup = thread::scope(|scope| {
+        let command = scope.spawn(|| rig.swarm("volume backup pg"));
+        while !command.is_finished() {
+            assert!(rig.cluster.frozen_groups().is_empty(), "db is frozen");
+        }
+        command.join().unwrap()
+    });
+
+    assert!(backup.refusal().contains("repository"), "{backup}");
+}
