@@ -238,7 +238,12 @@ impl<'a> Freeze<'a> {
         };
         let others = async {
             if self.barrier.is_some() {
-                let _ = is_undisturbed.set(self.await_others(cast).await);
+                let known = tokio::select! {
+                    known = self.await_others(cast) => known,
+                    // A container whose copy is done must not wait for other nodes until it is killed.
+                    () = self.await_urgent_stop(cast) => false,
+                };
+                let _ = is_undisturbed.set(known);
             }
             Ok::<(), CopyFailure>(())
         };
@@ -341,6 +346,12 @@ impl<'a> Freeze<'a> {
             }
         }
         last
+    }
+
+    async fn await_urgent_stop(&self, cast: &Cast) {
+        while self.urgent_stop(cast, &self.plain).is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn await_stops(&self, cast: &Cast) {

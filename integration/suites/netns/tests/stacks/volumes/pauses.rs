@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -188,4 +189,67 @@ fn backup_freezes_nothing_while_its_repository_is_gone() {
     });
 
     assert!(backup.refusal().contains("repository"), "{backup}");
+}
+
+/// A server on each worker.
+const PAIR: &str = r#"
+services:
+  slow: &db
+    image: busybox:test
+    command:
+      - sh
+      - -c
+      - trap 'sleep 1; echo end >>/data/log; exit 0' TERM; echo start >>/data/log; sleep 1000000 & wait
+    volumes: [pg:/data]
+    deploy:
+      placement: {constraints: [node.hostname==w1]}
+  quick:
+    <<: *db
+    volumes: [other:/data]
+    deploy:
+      update_config: {monitor: 100ms}
+      placement: {constraints: [node.hostname==w2]}
+volumes:
+  pg: {name: pg, labels: {swarm.volume.max-pause: 40s}}
+  other: {name: other}
+"#;
+
+#[test]
+#[ignore = "needs root"]
+fn freeze_that_waits_for_another_node_gives_way_to_a_stop() {
+    let rig = Rig::new();
+    let _ = Repository::set_up(&rig.cluster);
+    rig.folder.write("compose.yaml", PAIR);
+    rig.run("stack deploy --detach=false -c compose.yaml pair");
+
+    thread::scope(|scope| {
+        // While the export has frozen `slow`, the stack's backup must wait for its turn on w1.
+        let export = rig.with_long_pause("volume export -q -o pg.tar pg", || {
+            let obstacle = rig.file("w1", "pg", "obstacle");
+            let inode = format!(":{} ", fs::metadata(&obstacle).unwrap().ino());
+            until("the export waits for the obstacle", || {
+                let locks = fs::read_to_string("/proc/locks").unwrap();
+                let is_waiting = |it: &str| it.contains("BREAKING") && it.contains(&inode);
+                if locks.lines().any(is_waiting) { Ok(()) } else { Err(locks) }
+            });
+            fs::remove_file(&obstacle).unwrap();
+            let alone = rig.cluster.frozen_groups().len();
+            scope.spawn(|| rig.swarm("stack backup pair"));
+            until("quick is frozen too", || match rig.cluster.frozen_groups() {
+                groups if groups.len() > alone => Ok(()),
+                groups => Err(format!("{groups:?}")),
+            });
+
+            rig.run("service update --detach --force pair_quick");
+
+            until("quick has started again", || match rig.log("w2", "other") {
+                log if log.matches("start").count() == 2 => Ok(()),
+                log => Err(log),
+            });
+            fs::write(&obstacle, "").unwrap();
+        });
+        let _ = export.ok();
+    });
+
+    assert_eq!(rig.log("w2", "other"), "start end start");
 }
