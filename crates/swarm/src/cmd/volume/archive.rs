@@ -4,6 +4,7 @@
 
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
@@ -116,10 +117,18 @@ async fn open(args: &Export, client: &Client) -> anyhow::Result<Tar> {
         (Some(_), Some(node)) => (Some(holder(node, client).await?), name),
         (Some(cluster), None) => current_copy(cluster, name)?,
     };
-    let tracked = cluster.as_ref().and_then(|it| it.volume(name));
-    let policy = tracked.map(|it| it.volume.policy());
+    let max_pause = cluster.as_ref().and_then(|it| max_pause(it, name));
     let disruption = if args.force { Disruption::Forced } else { Disruption::WithinBudget };
-    Ok(client.export_volume(node, copy, policy.and_then(|it| it.max_pause), disruption).await?)
+    Ok(client.export_volume(node, copy, max_pause, disruption).await?)
+}
+
+/// The lowest limit among the volumes of the services that an export freezes.
+fn max_pause(cluster: &ClusterVolumes, name: &str) -> Option<Duration> {
+    let frozen = &cluster.volume(name)?.services;
+    let concerned = cluster.volumes.iter().filter(|other| {
+        other.volume.name() == name || other.services.iter().any(|it| frozen.contains(it))
+    });
+    concerned.filter_map(|it| it.volume.policy().max_pause).min()
 }
 
 /// The node with the data of a volume, and the name of the copy there. `None` is this node.

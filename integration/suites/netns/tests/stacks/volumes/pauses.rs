@@ -253,3 +253,24 @@ fn freeze_that_waits_for_another_node_gives_way_to_a_stop() {
 
     assert_eq!(rig.log("w2", "other"), "start end start");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn export_keeps_the_pause_limit_of_the_services_other_volume() {
+    let rig = Rig::new();
+    rig.run(
+        "service create -d --name db --network host --constraint node.hostname==w1 \
+         --mount source=pg,target=/data \
+         --mount source=wal,target=/wal,volume-label=swarm.volume.max-pause=3s db:1",
+    );
+    rig.runs_on("w1", 1);
+
+    let export = rig.with_long_pause("volume export -q -o pg.tar pg", || {
+        until("db thaws", || match rig.cluster.frozen_groups() {
+            groups if groups.is_empty() => Ok(()),
+            groups => Err(format!("{groups:?}")),
+        });
+    });
+
+    assert!(export.refusal().contains("3s"), "{export}");
+}
