@@ -3,8 +3,7 @@
 use swarm_client::{Client, ClientError, ClusterVolume, Consistency, VolumeOperation};
 use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::text::{format_duration, human_duration};
-use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, PLAIN_MAX_PAUSE};
+use swarm_types::text::human_duration;
 use swarm_types::{NodeId, Timestamp};
 
 use super::{Question, Refusal, Write, names};
@@ -29,10 +28,9 @@ pub(super) async fn back_up(client: &Client, id: &str) -> Result<Question, Refus
     if policy.before.is_some() {
         effects.push("The command of the label swarm.backup.before runs first.".to_owned());
     }
-    if !listed.services.is_empty() {
-        let default = if volume.needs_pool() { DEFAULT_MAX_PAUSE } else { PLAIN_MAX_PAUSE };
-        let pause = format_duration(policy.max_pause.unwrap_or(default));
-        effects.push(format!("Tasks of {} may pause for up to {pause}.", names(&listed.services)));
+    if !listed.services.is_empty() && policy.path.is_none() {
+        let services = names(&listed.services);
+        effects.push(format!("Tasks of {services} may pause, within swarm.volume.max-pause."));
     }
     Ok(Question {
         title: format!("Back up {name}"),
