@@ -145,6 +145,9 @@ fn host_backup_with_the_guides_exclusions_reads_a_pooled_volume_once_and_restore
     rig.dev("start w1");
 
     rig.shows("exec db.1 stat -c %s /data/@table.snapshot", "8388608");
+    until("pg is in a new pool", || {
+        rig.pool("w1").contains("pg").then_some(()).ok_or(String::new())
+    });
 }
 
 #[test]
