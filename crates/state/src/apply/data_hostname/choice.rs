@@ -1,7 +1,9 @@
 //! Divides the names that data has recorded among the services of a stack.
 //!
-//! The choice is made for the whole stack at once, so it doesn't depend on which service starts first, and
-//! no two services get the same name.
+//! The choice is made for the whole stack at once, so it doesn't depend on which service starts first.
+//!
+//! A service never loses the name under which it has written its data. If another one took that name in its
+//! absence, both keep it: the records don't tell a repair service from a renamed server.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,9 +74,6 @@ pub(super) fn known_as(candidates: &[Candidate<'_>], service: &str) -> String {
     for candidate in candidates {
         for (position, record) in candidate.records.iter().enumerate() {
             let Some(likeness) = likeness(candidate, record) else { continue };
-            if has_passed_on(record, &candidate.records[position + 1..], candidates) {
-                continue;
-            }
             let is_by_key = matches!(likeness, Likeness::Key | Likeness::KeyAndProgram);
             let rank = Rank {
                 may_run: !candidate.is_retired,
@@ -83,15 +82,22 @@ pub(super) fn known_as(candidates: &[Candidate<'_>], service: &str) -> String {
                 key_length: if is_by_key { candidate.service.len() } else { 0 },
                 position,
             };
-            claims.push((Reverse(rank), candidate.service, record.known_as));
+            let recorded =
+                if likeness == Likeness::Origin { candidate.service } else { record.service };
+            claims.push((Reverse(rank), candidate.service, record.known_as, recorded));
         }
     }
     claims.sort_unstable();
     let mut granted = BTreeMap::new();
-    let mut taken = BTreeSet::new();
-    for (_, claimant, name) in claims {
-        if !granted.contains_key(claimant) && taken.insert(name) {
+    // For each name, the services whose records were granted.
+    let mut taken: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (Reverse(rank), claimant, name, recorded) in claims {
+        // A record is also a service's own in a fork.
+        let is_own = rank.likeness >= Likeness::Key;
+        let is_free = taken.get(name).is_none_or(|it| is_own && !it.contains(recorded));
+        if is_free && !granted.contains_key(claimant) {
             granted.insert(claimant, name);
+            taken.entry(name).or_default().insert(recorded);
         }
     }
     if let Some(name) = granted.get(service) {
@@ -100,31 +106,19 @@ pub(super) fn known_as(candidates: &[Candidate<'_>], service: &str) -> String {
     // The service's own name may have passed to its successor. No service has a `#` in its name.
     let mut name = service.to_owned();
     let mut number = 1;
-    while taken.contains(name.as_str()) {
+    while taken.contains_key(name.as_str()) {
         number += 1;
         name = format!("{service}#{number}");
     }
     name
 }
 
-/// Whether a renamed service has taken the record's name, and still runs.
-fn has_passed_on(
-    record: &Recorded<'_>,
-    later: &[Recorded<'_>],
-    candidates: &[Candidate<'_>],
-) -> bool {
-    later.iter().any(|next| {
-        next.known_as == record.known_as
-            && program(next.image, next.service) == program(record.image, record.service)
-            && candidates.iter().any(|it| it.service == next.service && !it.is_retired)
-    })
-}
-
 fn likeness(candidate: &Candidate<'_>, record: &Recorded<'_>) -> Option<Likeness> {
-    if candidate.service == record.service {
+    // The tie of a removed service is replaced by that of the next one on its folders.
+    if candidate.service == record.service || candidate.service == record.known_as {
         return Some(match record.mounted {
             Mounted::NoLonger => Likeness::FormerData,
-            _ if record.known_as == record.service => Likeness::Origin,
+            _ if record.known_as == candidate.service => Likeness::Origin,
             _ => Likeness::Service,
         });
     }
@@ -172,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_the_data_and_are_never_shared() {
+    fn names_follow_the_data() {
         for (case, stack, expected) in [
             ("new", "a_mq rabbit:", "a_mq"),
             ("another image", "a_mq other: a_mq rabbit first", "first"),
@@ -198,11 +192,6 @@ mod tests {
                 "the old name is used again",
                 "a_broker rabbit: a_broker rabbit a_mq; a_mq rabbit:",
                 "a_mq a_mq#2",
-            ),
-            (
-                "the old name returns to the same data",
-                "a_mq app: a_mq app a_mq, a_new app a_mq; a_new app: a_mq app a_mq, a_new app a_mq",
-                "a_mq#2 a_mq",
             ),
             (
                 "another service takes over the data",
@@ -232,25 +221,42 @@ mod tests {
                 "a_mq#2 a_mq",
             ),
             (
-                "the original returns beside its copy",
-                "a_copy rabbit: a_mq rabbit a_mq, a_copy rabbit a_mq; a_mq rabbit: a_mq rabbit a_mq",
-                "a_copy a_mq",
-            ),
-            (
                 "fork with similar keys",
                 "b_db pg: a_db pg d, a_test_db pg t; b_test_db pg: a_db pg d, a_test_db pg t",
                 "d t",
             ),
             ("exchange", "a_x rabbit: a_y rabbit a_y; a_y rabbit: a_x rabbit a_x", "a_y a_x"),
         ] {
-            let mut candidates = Vec::from_iter(stack.split("; ").map(candidate));
-            let services = Vec::from_iter(candidates.iter().map(|it| it.service));
+            assert_names(case, stack, expected);
+        }
+    }
 
-            for _ in 0..2 {
-                let names = Vec::from_iter(services.iter().map(|it| known_as(&candidates, it)));
-                assert_eq!(names.join(" "), expected, "{case}");
-                candidates.reverse();
-            }
+    #[test]
+    fn service_keeps_its_name_after_another_has_written_under_it() {
+        let repaired = "a_mq rabbit a_mq same, a_repair rabbit a_mq same";
+        let replaced = "a_repair rabbit a_mq same";
+        for (case, stack) in [
+            ("repair", format!("a_mq rabbit: {repaired}; a_repair rabbit: {repaired}")),
+            ("replaced tie", format!("a_mq rabbit: {replaced}; a_repair rabbit: {replaced}")),
+            ("fork", format!("b_mq rabbit: {repaired}; b_repair rabbit: {repaired}")),
+            (
+                "the original returns beside its copy",
+                "a_copy rabbit: a_mq rabbit a_mq, a_copy rabbit a_mq; a_mq rabbit: a_mq rabbit a_mq"
+                    .to_owned(),
+            ),
+        ] {
+            assert_names(case, &stack, "a_mq a_mq");
+        }
+    }
+
+    fn assert_names(case: &str, stack: &str, expected: &str) {
+        let mut candidates = Vec::from_iter(stack.split("; ").map(candidate));
+        let services = Vec::from_iter(candidates.iter().map(|it| it.service));
+
+        for _ in 0..2 {
+            let names = Vec::from_iter(services.iter().map(|it| known_as(&candidates, it)));
+            assert_eq!(names.join(" "), expected, "{case}");
+            candidates.reverse();
         }
     }
 }
