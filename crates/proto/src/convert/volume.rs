@@ -92,8 +92,7 @@ mirror!(FolderTie {
     hostname: same,
     folders: list,
     image: same,
-    known_as: same,
-    formerly_known_as: same
+    known_as: same
 });
 mirror!(Storage { volume: same, subpath: same, path: same, server: same });
 mirror!(HostFolder { path: same, target: same, is_writable: same, is_device: same });

@@ -152,8 +152,8 @@ impl Tables {
         service: &Annotations,
         folders: &[HostFolder],
     ) -> Option<Recorded<'t>> {
-        let shared = tie.folders.iter().find(|it| folders.iter().any(|own| own.path == it.path));
-        let mut known_as = tie.known_as.as_str();
+        let mut named = tie.folders.iter().filter(|it| tie.known_as.contains_key(&it.path));
+        let shared = named.clone().find(|it| folders.iter().any(|own| own.path == it.path));
         let mut mounted = Mounted::NoLonger;
         if let Some(shared) = shared {
             let writes =
@@ -161,19 +161,13 @@ impl Tables {
             if self.stranger(service, &tie.service).is_some_and(writes) {
                 return None;
             }
-            // The tie's service has left this folder for another one, and got a new name there.
-            let has_left = self.service_named(&tie.service).is_some_and(|it| !writes(&it.spec));
-            if has_left && !tie.formerly_known_as.is_empty() {
-                known_as = tie.formerly_known_as.as_str();
-            }
             mounted =
                 if folders.contains(shared) { Mounted::AtSamePath } else { Mounted::Elsewhere };
         } else if tie.service != service.name {
             return None;
         }
-        if known_as.is_empty() {
-            return None;
-        }
+        let folder = shared.or_else(|| named.next())?;
+        let known_as = tie.known_as.get(&folder.path)?.as_str();
         Some(Recorded { service: &tie.service, image: &tie.image, known_as, mounted })
     }
 

@@ -16,7 +16,7 @@ impl Txn {
         &mut self,
         task: &Task,
         node: NodeId,
-        known_as: String,
+        known_as: &str,
     ) -> Result<bool, Refusal> {
         let tables = &self.tables;
         let service = task.service().filter(|_| HostFolder::is_in(&task.template));
@@ -43,15 +43,14 @@ impl Txn {
         let followed = own.or_else(|| tables.folder_ties(user.stack).iter().find(is_shared));
         let recorded = followed.map_or(node, |it| it.node);
         let mut tie = user.tie(recorded, &self.need::<Node>(node)?.description.hostname);
-        if let Some(own) = own {
-            let former =
-                if own.known_as == known_as { &own.formerly_known_as } else { &own.known_as };
-            tie.formerly_known_as.clone_from(former);
-        }
-        tie.known_as = known_as;
         let earlier = own.into_iter().flat_map(|it| &it.folders);
         let earlier = earlier.filter(|it| it.is_writable && !user.folders.contains(it));
         tie.folders.extend(earlier.take(MAX_EARLIER).cloned());
+        tie.known_as = own.map(|it| it.known_as.clone()).unwrap_or_default();
+        for folder in user.folders.iter().filter(|it| it.is_writable && !known_as.is_empty()) {
+            tie.known_as.insert(folder.path.clone(), known_as.to_owned());
+        }
+        tie.known_as.retain(|path, _| tie.folders.iter().any(|it| it.path == *path));
         if own.map_or(user.needs_tie, |own| *own != tie) {
             self.set_folder_tie(&tie)?;
         }

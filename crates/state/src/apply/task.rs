@@ -66,7 +66,7 @@ impl Txn {
         self.correct_slots(&task)?;
         self.set_image_guards(&mut task);
         let known_as = self.set_data_hostname(&mut task);
-        task.needs_folders = self.tie_folders(&task, assign.node, known_as)?;
+        task.needs_folders = self.tie_folders(&task, assign.node, &known_as)?;
         task.status = self.status(TaskState::Assigned, &assign.message);
         self.rewrite(task, Writer::Planner)
     }

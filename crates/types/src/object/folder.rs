@@ -2,6 +2,7 @@
 //!
 //! See `docs/decisions/0058-host-folders.md`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
@@ -76,10 +77,9 @@ pub struct FolderTie {
     pub folders: Vec<HostFolder>,
     /// The image of the last task. `swarm up` returns to it after `swarm down`.
     pub image: String,
-    /// As [`ImageRecord::known_as`](super::volume_image::ImageRecord::known_as).
-    pub known_as: String,
-    /// The name before that one, which the folders of earlier tasks still have; empty if it never changed.
-    pub formerly_known_as: String,
+    /// As [`ImageRecord::known_as`](super::volume_image::ImageRecord::known_as), by the path of each folder
+    /// that has such a name. A folder keeps its name when the service leaves it.
+    pub known_as: BTreeMap<String, String>,
 }
 
 /// A mounted path that other nodes do not have: a folder, or a device such as a USB stick.
@@ -239,8 +239,7 @@ impl<'s> FolderUse<'s> {
             hostname: hostname.to_owned(),
             folders: self.folders.clone(),
             image: self.image.to_owned(),
-            known_as: String::new(),
-            formerly_known_as: String::new(),
+            known_as: BTreeMap::new(),
         }
     }
 }

@@ -82,11 +82,22 @@ fn host_name_stays_with_the_folder_when_another_service_takes_it_over() {
     let first = task(&rig, "db").default_hostname();
     let mut moved = db("db", "");
     container(&mut moved.spec).mounts[0].source = "/srv/new".to_owned();
+    let upgraded = stack([moved, db("old", "")]);
 
-    up(&mut rig, &stack([moved, db("old", "")]), nodes[0]);
+    up(&mut rig, &upgraded, nodes[0]);
+
+    let second = task(&rig, "db").default_hostname();
+    assert_eq!(task(&rig, "old").default_hostname(), first);
+    assert_ne!(second, first);
+
+    up(&mut rig, &stack([db("db", "")]), nodes[0]);
+
+    assert_eq!(task(&rig, "db").default_hostname(), first, "after a rollback");
+
+    up(&mut rig, &upgraded, nodes[0]);
 
     assert_eq!(task(&rig, "old").default_hostname(), first);
-    assert_ne!(task(&rig, "db").default_hostname(), first);
+    assert_eq!(task(&rig, "db").default_hostname(), second);
 }
 
 #[test]

@@ -120,7 +120,7 @@ fields! {
     }
     RunResult { iteration, outcome, ended_at, failures, succeeded_at }
     Gap { after, until }
-    FolderTie { stack, service, node, hostname, folders, image, known_as, formerly_known_as }
+    FolderTie { stack, service, node, hostname, folders, image, known_as }
     HostFolder { path, target, is_writable, is_device }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
