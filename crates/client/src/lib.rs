@@ -152,7 +152,7 @@ pub use swarm_proto::v1::listed_volume::State as VolumeState;
 pub use swarm_proto::v1::wait_request::Condition as WaitCondition;
 pub use swarm_types::object::volume::CopyRole;
 pub use tar::{MAX_FRAME_BYTES, Tar};
-pub use task_lookup::{Prefer, ServiceOrTask};
+pub use task_lookup::{Prefer, ServiceOrTask, with_data_hostname};
 pub use tasks::{
     Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, LogPart, LogQuery, Logs, Often,
     StatsSample, StatsStream, TaskStats, TerminalSize,

@@ -174,8 +174,10 @@ pub(crate) fn with_container_name<'a>(
     one_of_each_service(named.collect(), prefer)
 }
 
-/// The same for [`Task::data_hostname`]. A fork has the host names of its source, which keeps them here.
-pub(crate) fn with_data_hostname<'a>(
+/// One task of each service with this [`Task::data_hostname`]. A fork has the host names of its source,
+/// which keeps them here.
+#[must_use]
+pub fn with_data_hostname<'a>(
     tasks: impl IntoIterator<Item = &'a Task>,
     wanted: &str,
 ) -> Vec<TaskId> {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::extract::Extension;
 use serde_json::Value;
-use swarm_client::LocalTask;
+use swarm_client::{LocalTask, with_data_hostname};
 use swarm_types::spec::service::Protocol;
 use swarm_types::text::grammar::port_key;
-use swarm_types::{ClusterTime, Task, TaskId};
+use swarm_types::{ClusterTime, Principal, Task, TaskId};
 
 use super::super::{Api, Shared, images};
 use crate::http::ApiError;
@@ -74,9 +74,15 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
     };
     let holders = name_holders(&tasks);
     let shown = |task: &Task| holders.get(&task.id).cloned().unwrap_or_else(|| task.docker_name());
+    let named: Vec<TaskId> =
+        filters.values("id").flat_map(|it| with_hostname(&tasks, &api.principal, it)).collect();
+    let has_id = |id: TaskId| {
+        named.contains(&id) || filters.any("id", |start| id.to_hex().starts_with(start))
+    };
     tasks.retain(|local| {
         (all || matches!(json::container_state(local), "running" | "paused" | "restarting"))
             && is_task.is_none_or(|is_task| is_task == local.container.is_none())
+            && has_id(local.task.id)
             && is_between(&local.task)
             && has_name(shown(&local.task))
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
@@ -145,18 +151,20 @@ fn has_port(ports: impl Iterator<Item = (u16, Protocol)>, wanted: &str) -> bool 
     ports.any(|(port, of)| (first..=last).contains(&port) && of.as_str() == protocol)
 }
 
-/// Programs pass their host name as an id. A fork has the host names of its source.
-fn has_data_hostname(task: &Task, name: &str) -> bool {
-    let is_fork = task.template.service_annotations.fields.fork.is_some();
-    task.data_hostname == name && task.status.has_process() && !is_fork
+/// The tasks that a host name stands for. Programs pass theirs as an id.
+fn with_hostname(tasks: &[LocalTask], caller: &Principal, name: &str) -> Vec<TaskId> {
+    let tasks = tasks.iter().map(|it| &it.task);
+    match tasks.clone().find(|it| super::is_own_hostname(caller, it, name)) {
+        Some(own) => vec![own.id],
+        None => with_data_hostname(tasks, name),
+    }
 }
 
 fn matches(it: &Instance<'_>, filters: &Filters, around: &Surroundings) -> bool {
     let local = it.local;
     let task = &it.local.task;
     let exit = task.status.container.as_ref().and_then(|it| it.exit_code);
-    filters.any("id", |start| task.id.to_hex().starts_with(start) || has_data_hostname(task, start))
-        && filters.any("status", |state| state == json::container_state(local))
+    filters.any("status", |state| state == json::container_state(local))
         && filters.any("exited", |code| exit.is_some_and(|it| code == it.to_string()))
         && filters.any("ancestor", |wanted| match images::find(&around.images, wanted) {
             Ok(image) => image.digest == it.image_id(around),
@@ -183,7 +191,27 @@ fn matches(it: &Instance<'_>, filters: &Filters, around: &Surroundings) -> bool 
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::{ContainerPrincipal, IdSource, Rights, TaskState};
+
     use super::*;
+    use crate::view::fixture;
+
+    #[test]
+    fn caller_finds_only_itself_by_a_host_name_that_another_task_also_has() {
+        let tasks = [3, 4].map(|seed| {
+            let mut task = fixture::task(TaskState::Running);
+            task.id = IdSource::seeded(seed).draw();
+            task.data_hostname = "d1".to_owned();
+            LocalTask { task, health: None, container: None }
+        });
+        for own in tasks.iter().map(|it| &it.task) {
+            let container = ContainerPrincipal { name: own.name(), rights: Rights::default() };
+            let caller = Principal::Container(Box::new(container));
+
+            assert_eq!(with_hostname(&tasks, &caller, "d1"), [own.id]);
+            assert!(with_hostname(&tasks, &caller, "d2").is_empty());
+        }
+    }
 
     #[test]
     fn ports_are_found_in_ranges() {

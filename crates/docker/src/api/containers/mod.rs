@@ -68,14 +68,11 @@ async fn find_local(api: &Api, wanted: &str) -> Result<LocalTask, ApiError> {
         return Ok(local);
     }
     let own = own(client).await?;
-    // A program looks itself up by its host name, which a copy of its data in another stack also has.
-    let is_caller =
-        |task: &Task| matches!(&api.principal, Principal::Container(it) if it.name == task.name());
     let named = |task: &Task| {
         task.name() == wanted
             || task.id.as_str() == wanted
             || task.id.to_hex() == wanted
-            || is_caller(task) && task.default_hostname() == wanted
+            || is_own_hostname(&api.principal, task, wanted)
     };
     if let Some(local) = own.iter().find(|local| named(&local.task)) {
         return Ok(local.clone());
@@ -93,6 +90,12 @@ async fn find_local(api: &Api, wanted: &str) -> Result<LocalTask, ApiError> {
         return Ok(local.clone());
     }
     pick(&all, wanted).cloned()
+}
+
+/// Whether the caller is this task, and looks itself up by its host name. A fork has the same one.
+fn is_own_hostname(caller: &Principal, task: &Task, name: &str) -> bool {
+    matches!(caller, Principal::Container(it) if it.name == task.name())
+        && task.default_hostname() == name
 }
 
 fn pick<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, ApiError> {
