@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
 use swarm_types::labels::LabelFields;
+pub(crate) use swarm_types::object::folder::is_socket;
 use swarm_types::object::volume::{
     SCOPE_LABEL, VolumeMount, has_compose_rules, is_volume_name, is_volume_option,
 };
@@ -320,11 +321,6 @@ pub(crate) fn is_unmanaged(mount: &Mount) -> bool {
 /// Whether a user has created the volume on nodes with options, such as those of an NFS server.
 pub(crate) fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
     view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
-}
-
-/// A socket ties a service to its node, but holds no data.
-pub(crate) fn is_socket(path: &str) -> bool {
-    path.ends_with(".sock")
 }
 
 /// The labels that are options, apart from the scope, which is a field of the volume.

@@ -141,6 +141,21 @@ impl ImageRef {
     }
 }
 
+/// The last part of an image's repository, such as `postgres`. A mirror changes only the parts before it.
+/// `None` for an invalid image.
+#[must_use]
+pub fn program_name(image: &str) -> Option<String> {
+    let image: ImageRef = image.parse().ok()?;
+    image.path().rsplit('/').next().map(str::to_owned)
+}
+
+/// Whether an image is named after a service, as builds are.
+#[must_use]
+pub fn is_build_of(image: &str, service: &str) -> bool {
+    let service = service.to_ascii_lowercase().replace('_', "-");
+    program_name(image).is_some_and(|it| it.replace('_', "-").ends_with(&service))
+}
+
 impl fmt::Display for ImageRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.domain != DEFAULT_DOMAIN {

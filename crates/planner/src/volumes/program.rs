@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::Service;
-use swarm_types::image::ImageRef;
+use swarm_types::image::{ImageRef, is_build_of, program_name};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::container::ContainerSpec;
 
@@ -135,18 +135,15 @@ pub(crate) fn repository(image: &str) -> Option<String> {
     image.parse().ok().map(|it: ImageRef| it.repository())
 }
 
-/// The last part of the image's repository, such as `postgres`.
 fn image_name(service: &Service) -> Option<String> {
-    repository(service.spec.image())?.rsplit('/').next().map(str::to_owned)
+    program_name(service.spec.image())
 }
 
-/// Whether the image is named after its service, as builds are.
 fn is_build(service: &Service) -> bool {
     let annotations = &service.spec.annotations;
-    let name = annotations.name.to_lowercase().replace('_', "-");
     // With `--images-from`, only the name in the files is the service's own.
     let image = annotations.fields.file_image.as_deref().unwrap_or(service.spec.image());
-    repository(image).is_some_and(|it| it.replace('_', "-").ends_with(&name))
+    is_build_of(image, &annotations.name)
 }
 
 fn command_line(service: &Service) -> Option<Vec<String>> {

@@ -7,7 +7,7 @@
 
 mod choice;
 
-use swarm_types::object::folder::{FolderTie, HostFolder};
+use swarm_types::object::folder::{FolderTie, HostFolder, is_socket};
 use swarm_types::object::task::data_hostname;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
@@ -205,7 +205,7 @@ fn outlives_task(mount: &Mount) -> bool {
     let is_tmpfs = driver.and_then(|it| it.options.get("type")).is_some_and(|it| it == "tmpfs");
     match mount.kind {
         MountKind::Volume => !is_tmpfs,
-        MountKind::Bind => HostFolder::of(mount).is_some() && !source.ends_with(".sock"),
+        MountKind::Bind => HostFolder::of(mount).is_some() && !is_socket(source),
         _ => false,
     }
 }

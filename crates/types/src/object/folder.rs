@@ -54,6 +54,12 @@ pub fn is_system_path(path: &str) -> bool {
     path == "/" || SYSTEM.iter().any(|folder| Path::new(path).starts_with(folder))
 }
 
+/// Whether a mounted path is a socket. It ties a service to its node, but holds no data.
+#[must_use]
+pub fn is_socket(path: &str) -> bool {
+    path.ends_with(".sock")
+}
+
 /// Whether a bind in a system folder has the form of `./data:/data` in a project such as `/etc/shop`.
 fn is_project_data(source: &str, mount: &Mount) -> bool {
     let mut below = PROJECT_PARENTS.iter().filter_map(|it| Path::new(source).strip_prefix(it).ok());

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_types::image::ImageRef;
+use swarm_types::image::{is_build_of, program_name};
 
 /// A service, and the names on the data that it writes to.
 pub(super) struct Candidate<'a> {
@@ -125,22 +125,15 @@ fn likeness(candidate: &Candidate<'_>, record: &Recorded<'_>) -> Option<Likeness
     // It includes the `_` after the stack's name.
     let key = candidate.service.strip_prefix(candidate.stack).filter(|it| it.starts_with('_'));
     let has_same_key = key.is_some_and(|key| record.service.ends_with(key));
-    let has_same_program =
-        program(candidate.image, candidate.service) == program(record.image, record.service);
+    let has_same_program = program_name(candidate.image) == program_name(record.image)
+        || is_build_of(candidate.image, candidate.service)
+            && is_build_of(record.image, record.service);
     match (has_same_key, has_same_program) {
         (true, true) => Some(Likeness::KeyAndProgram),
         (true, false) => Some(Likeness::Key),
         (false, true) => Some(Likeness::Program),
         (false, false) => (record.mounted == Mounted::AtSamePath).then_some(Likeness::Path),
     }
-}
-
-/// The last part of the image's repository. `None` for a build, whose image is named after its service.
-fn program(image: &str, service: &str) -> Option<String> {
-    let image: ImageRef = image.parse().ok()?;
-    let name = image.path().rsplit('/').next()?.replace('_', "-");
-    let is_build = service.contains('_') && name == service.to_ascii_lowercase().replace('_', "-");
-    (!is_build).then_some(name)
 }
 
 #[cfg(test)]
@@ -172,6 +165,7 @@ mod tests {
             ("another image", "a_mq other: a_mq rabbit first", "first"),
             ("renamed", "a_broker mirror/rabbit: a_mq rabbit a_mq", "a_mq"),
             ("renamed build", "a_broker a-broker: a_mq a-mq a_mq", "a_mq"),
+            ("renamed, with its former build", "a_broker a-mq: a_mq a-mq a_mq", "a_mq"),
             ("a helper while the server is removed", "a_sh busybox: a_mq rabbit a_mq", "a_sh"),
             (
                 "renamed, with a new helper",
