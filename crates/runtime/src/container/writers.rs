@@ -286,6 +286,8 @@ fn leaving(
 enum Role {
     /// It has the storage at a `VOLUME` too, and its image exposes the same port, or neither image has one.
     SameServer,
+    /// It has the storage at another path, but its image exposes the same port, as a server for a repair does.
+    ServerAtOtherPath,
     /// It has the storage at a `VOLUME`.
     Server,
     /// It has the storage at another path, as a backup job does.
@@ -297,28 +299,40 @@ impl Claim {
     fn role_of(&self, other: &Self) -> Option<Role> {
         let data = common(&self.storage, &other.storage).filter(|(own, _)| own.mount.is_data);
         let is_server = data.map(|(_, theirs)| theirs.mount.is_data).max()?;
-        let has_same_port = self.exposed == other.exposed
-            || self.exposed.iter().any(|it| other.exposed.contains(it));
+        let has_same_port = self.exposed.iter().any(|it| other.exposed.contains(it));
         if !is_server {
-            return Some(Role::Helper);
+            return Some(if has_same_port { Role::ServerAtOtherPath } else { Role::Helper });
         }
-        Some(if has_same_port { Role::SameServer } else { Role::Server })
+        let is_same = has_same_port || self.exposed == other.exposed;
+        Some(if is_same { Role::SameServer } else { Role::Server })
     }
 }
 
 /// The ids of the containers whose IPC namespace `peer` may join: by their role, and then the oldest first.
+///
+/// A namespace with a task of one stack is closed to all others. So only a likely rival draws a container across
+/// the border of a stack. A bystander that mounts the data of two stacks would shut out one of their servers.
 fn hosts<'c>(claims: &'c BTreeMap<String, Claim>, peer: &IpcPeer, own: &Claim) -> Vec<&'c str> {
-    let members = claims.values().filter_map(|it| it.ipc.as_ref());
-    let closed = members.filter(|it| !peer.may_share_with(&it.peer)).map(|it| it.namespace);
-    let closed = BTreeSet::from_iter(closed);
+    let mut closed = BTreeSet::new();
+    let mut has_stranger = BTreeSet::new();
+    for claim in claims.values() {
+        let Some(ipc) = &claim.ipc else { continue };
+        if !peer.may_share_with(&ipc.peer) {
+            closed.insert(ipc.namespace);
+        }
+        if ipc.peer.stack != peer.stack && own.role_of(claim).is_none() {
+            has_stranger.insert(ipc.namespace);
+        }
+    }
     let mut found = Vec::new();
     for (id, claim) in claims {
         let Some(ipc) = &claim.ipc else { continue };
         let Some(role) = own.role_of(claim) else { continue };
-        // A container without a stack must not follow a bystander into its stack's namespace, which the server
-        // of another stack couldn't join later.
-        let enters_stack = peer.stack.is_empty() && !ipc.peer.stack.is_empty();
-        if !closed.contains(&ipc.namespace) && (role == Role::SameServer || !enters_stack) {
+        let is_repair = role == Role::ServerAtOtherPath && ipc.peer.stack.is_empty();
+        let is_near = is_repair || ipc.peer.stack == peer.stack;
+        let is_worth_joining =
+            role == Role::SameServer || is_near && !has_stranger.contains(&ipc.namespace);
+        if is_worth_joining && !closed.contains(&ipc.namespace) {
             found.push((role, claim.number, id.as_str()));
         }
     }
@@ -478,5 +492,31 @@ mod tests {
 
         assert_eq!(of_server, ["db", "copy", "browser", "backup"]);
         assert_eq!(of_helper, [""; 0]);
+    }
+
+    #[test]
+    fn container_without_a_stack_bridges_no_two_stacks() {
+        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let server = |dir: usize, of: &str| Claim {
+            exposed: vec![5432],
+            ..claim(1, storage(dirs[dir].path(), "/data"), 7, of)
+        };
+        // The plain container mounts both folders. The member has joined it for the second one.
+        for (port, member, new, expected) in [
+            (80, None, "stack=a", false),
+            (80, None, "", true),
+            (5432, None, "stack=a", true),
+            (5432, Some("stack=b"), "", false),
+            (5432, Some(""), "stack=a", false),
+        ] {
+            let both = dirs.iter().flat_map(|it| storage(it.path(), "/mnt")).collect();
+            let plain = Claim { exposed: vec![port], ..claim(0, both, 7, "") };
+            let mut claims = BTreeMap::from([("plain".to_owned(), plain)]);
+            claims.extend(member.map(|of| ("member".to_owned(), server(1, of))));
+
+            let found = hosts(&claims, &peer(new), &server(0, new));
+
+            assert_eq!(found == ["plain"], expected, "{new:?} beside {port} and {member:?}");
+        }
     }
 }
