@@ -16,7 +16,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::{Change, ObjectId, Reason, Service, Task};
 
 use super::folders::may_run_on;
-use super::writers::{may_write, storage_of_service, storage_of_task};
+use super::writers::{may_write, storage_of_service, storage_of_task, written};
 use crate::mounts::{Mounter, concurrency, was_created_with_options};
 use crate::plan_builder::{PlanBuilder, UnmetDependency};
 
@@ -101,7 +101,7 @@ pub(crate) fn has_successor(view: &Snapshot, service: &Service, task: &Task) -> 
         others.retain(|it| it.id != service.id);
         others.into_iter().any(|other| {
             let lacking = lacking(view, other);
-            lacking.iter().any(|it| it.overlaps(storage) && can_reach(view, other, it, task))
+            lacking.iter().any(|it| is_in_the_way(view, task, storage, other, it))
         })
     })
 }
@@ -137,9 +137,12 @@ fn former_holders<'v>(
         {
             let mut tasks = Vec::from_iter(tasks_on(view, service, storage));
             let is_known = !tasks.is_empty();
-            tasks.retain(|it| can_reach(view, successor, storage, it));
-            let is_on_other_node = is_known && tasks.is_empty();
-            if !is_on_other_node {
+            tasks.retain(|task| {
+                let all = storage_of_task(view, task);
+                all.iter().any(|old| is_in_the_way(view, task, old, successor, storage))
+            });
+            let is_elsewhere = is_known && tasks.is_empty();
+            if !is_elsewhere {
                 found.push(FormerHolder { service, tasks });
             }
         }
@@ -157,6 +160,27 @@ fn tasks_on<'v>(
     tasks.filter(move |task: &&Task| {
         storage_of_task(view, task).iter().any(|it| it.overlaps(storage))
     })
+}
+
+/// Whether a task that writes to `old` keeps `successor` from taking `new`. A folder and a part of it count only
+/// if the outer one is at a `VOLUME`, so that `.:/app` doesn't tie an application to the database in `./pg`.
+fn is_in_the_way(
+    view: &Snapshot,
+    task: &Task,
+    old: &Storage,
+    successor: &Service,
+    new: &Storage,
+) -> bool {
+    let is_same_data = match (old.contains(new), new.contains(old)) {
+        (true, true) => true,
+        (true, false) => Mounter::of_template(&task.template)
+            .is_none_or(|it| it.may_keep_data_in(view, old, task.slot)),
+        (false, true) => written(view, successor.id, &successor.spec)
+            .values()
+            .any(|it| Mounter::of_service(successor).may_keep_data_in(view, new, it.slot)),
+        (false, false) => false,
+    };
+    is_same_data && can_reach(view, successor, new, task)
 }
 
 /// False if the storage is a path of a host, and the task is on a node that `service` cannot use.

@@ -18,6 +18,7 @@ use swarm_types::{Deployment, Service, ServiceId, ServiceKind, Task};
 use super::creation::initial_scope;
 use super::members::slot_numbers;
 use super::program::{Likeness, repeats};
+use crate::known_image::known_image;
 use crate::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
     was_created_with_options,
@@ -204,6 +205,14 @@ impl<'s> Mounter<'s> {
         let tracked = tracked.into_iter().map(|it| (Data::Volume(it.name), it.target));
         let untracked = self.untracked_writes(slot).map(|(data, it)| (data, it.target.clone()));
         tracked.chain(untracked).collect()
+    }
+
+    /// False if the image is known, and the slot writes to the storage at none of its `VOLUME` paths.
+    pub(super) fn may_keep_data_in(self, view: &Snapshot, storage: &Storage, slot: u64) -> bool {
+        let Some(image) = known_image(view, self.id, self.task) else { return true };
+        self.writes(view, slot).iter().any(|(data, target)| {
+            image.is_data_path(target) && self.storage(data, target, slot) == *storage
+        })
     }
 
     /// The files behind the mount of `data` at `target`.

@@ -28,14 +28,20 @@ impl Storage {
     /// Whether one contains the other, if both are used on the same node.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
+        self.contains(other) || other.contains(self)
+    }
+
+    /// Whether `other` is the same files or a part of them, if both are used on the same node.
+    #[must_use]
+    pub fn contains(&self, other: &Self) -> bool {
         let is_same_path = !self.path.is_empty()
             && !other.path.is_empty()
             && self.server == other.server
-            && are_nested(&self.path, &other.path);
+            && Path::new(&other.path).starts_with(&self.path);
         // A node keeps the options with which a volume was first created.
         let is_same_volume = !self.volume.is_empty()
             && self.volume == other.volume
-            && are_nested(&self.subpath, &other.subpath);
+            && Path::new(&other.subpath).starts_with(&self.subpath);
         is_same_path || is_same_volume
     }
 }
@@ -48,8 +54,4 @@ impl fmt::Display for Storage {
             write!(f, "volume {}", self.volume)
         }
     }
-}
-
-fn are_nested(one: &str, other: &str) -> bool {
-    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }

@@ -335,6 +335,30 @@ fn new_writer_waits_for_a_task_that_an_update_has_not_replaced() {
 }
 
 #[test]
+fn new_writer_waits_on_a_nested_folder_only_if_the_outer_one_is_at_a_volume() {
+    // Only the image of the new writer may have a `VOLUME`.
+    for (former, new, declared, waits) in [
+        ("/srv/app", "/srv/app/redis", "/data", false),
+        ("/srv/app/redis", "/srv/app", "", false),
+        ("/srv/app/redis", "/srv/app", "/data", true),
+        ("/srv/app", "/srv/app", "", true),
+    ] {
+        let (mut rig, nodes) = cluster();
+        let old_image = rig.push("app:1", &[], &[]);
+        let new_image = rig.push("db:2", &Vec::from_iter(declared.split_whitespace()), &[]);
+        rig.submit(&project("s", &old_image, former), on(nodes[0]));
+        assert_eq!(rig.finish(), DeploymentState::Completed, "{former}");
+        rig.submit(&project("s", "app:missing", "/srv/new"), on(nodes[0]));
+        rig.pass(5);
+
+        rig.submit(&project("t", &new_image, new), on(nodes[0]));
+        rig.pass(10);
+
+        assert_eq!(rig.started("db:2").is_empty(), waits, "{former}, {new}, {declared}");
+    }
+}
+
+#[test]
 fn successor_on_a_file_server_waits_for_the_end_of_a_stopping_task() {
     for is_removed in [false, true] {
         let (mut rig, nodes) = running("db:1", "pg nfs=nas:/pg");
