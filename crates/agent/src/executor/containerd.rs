@@ -333,8 +333,9 @@ impl Executor for Containerd {
             return Ok(0);
         }
         self.watch_primary(task).await?;
-        let gives_up =
-            |other: &str| self.volumes.as_ref().is_some_and(|it| it.gives_up(other, task));
+        let gives_up = |other: &str, target: &str| {
+            self.volumes.as_ref().is_some_and(|it| it.gives_up(other, target, task))
+        };
         if let Some(volumes) = &self.volumes {
             // The checks of the volumes must see the last write of the previous container.
             let free =

@@ -42,7 +42,7 @@ impl Runtime {
     /// [`Error::NotStarted`] when its command cannot be executed, and [`Error::AlreadyRan`] when it
     /// has ended or lost its process. Trying again does not help in these cases.
     pub fn start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<u32, Error>> {
-        self.start_after(id, &|_| false)
+        self.start_after(id, &|_, _| false)
     }
 
     /// As [`Self::start`], but not beside a container that `gives_up` the same storage.
@@ -73,7 +73,7 @@ impl Runtime {
         id: &'a str,
         permitted: oneshot::Receiver<()>,
     ) -> BoxFuture<'a, Result<u32, Error>> {
-        self.start_checked(id, &|_| false, permitted)
+        self.start_checked(id, &|_, _| false, permitted)
     }
 
     /// The function that every start passes.

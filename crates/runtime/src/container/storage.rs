@@ -23,6 +23,9 @@ pub(super) struct WritableMount {
     source: PathBuf,
     /// Empty means all of the source.
     subpath: String,
+    /// The path in the container.
+    #[serde(default)]
+    pub(super) target: String,
     /// It is mounted at a `VOLUME` of the image, or inside one.
     pub(super) is_data: bool,
     /// The user has declared it shared.
@@ -65,6 +68,7 @@ impl MountOwner<'_> {
             name,
             source,
             subpath: String::new(),
+            target: target.to_owned(),
             is_data: self.image.is_data_path(target),
             is_shared: shared.any(|it| Path::new(it) == Path::new(target)),
         }

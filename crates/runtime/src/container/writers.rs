@@ -37,8 +37,8 @@ const IPC: &str = "ipc";
 /// How long a start may ask for the state of another container. It holds the lock of all claims meanwhile.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells from a container's id whether it is giving up its storage.
-pub type GivesUp<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+/// Tells from a container's id and the target of one of its mounts whether it is giving up that storage.
+pub type GivesUp<'a> = &'a (dyn Fn(&str, &str) -> bool + Sync);
 
 /// The claims by container id; `None` until they are read from the run directory.
 pub(crate) type Claims = Option<BTreeMap<String, Claim>>;
@@ -267,9 +267,9 @@ fn leaving(
 ) -> Vec<(String, Error)> {
     let mut found = Vec::new();
     for (other, claim) in claims {
-        if let Some((own, _)) = common(own, &claim.storage).next()
-            && other != id
-            && gives_up(other)
+        let mut pairs = common(own, &claim.storage);
+        if other != id
+            && let Some((own, _)) = pairs.find(|(_, theirs)| gives_up(other, &theirs.mount.target))
         {
             let storage = own.mount.name.clone();
             found.push((
@@ -518,5 +518,16 @@ mod tests {
 
             assert_eq!(found == ["plain"], expected, "{new:?} beside {port} and {member:?}");
         }
+    }
+
+    #[test]
+    fn container_is_awaited_only_for_the_storage_that_it_gives_up() {
+        let [kept, dropped] = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let both = [storage(kept.path(), "/kept"), storage(dropped.path(), "/dropped")].concat();
+        let claims = BTreeMap::from([("old".to_owned(), claim(0, both.clone(), 7, ""))]);
+        let gives_up = |_: &str, target: &str| target == "/dropped";
+
+        assert!(leaving(&claims, "new", &storage(kept.path(), "/data"), &gives_up).is_empty());
+        assert_eq!(leaving(&claims, "new", &both, &gives_up).len(), 1);
     }
 }
