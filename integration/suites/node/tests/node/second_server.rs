@@ -130,7 +130,8 @@ fn copy_by_extends_is_refused_by_the_plan() {
     assert_eq!(node.swarm(&["service", "ls", "-q"]).ok(), "");
 }
 
-/// The managers know only the first path. With the second one, the node is on its own.
+/// The managers know only the first path. With the second one, the node is on its own, and either of its rules may
+/// apply: `old` can start before the task of `db` gets the order to stop.
 #[test]
 #[ignore = "needs root"]
 fn server_on_the_former_folder_of_another_gets_all_its_rows() {
@@ -156,6 +157,43 @@ fn server_on_the_former_folder_of_another_gets_all_its_rows() {
             assert_eq!(node.history("shop_old").len(), 1, "it has waited, and was never refused");
         }
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn task_waits_for_a_stopping_task_whose_folder_the_managers_dont_recognize() {
+    let node = postgres_node();
+    let data = folder(&node, "pg15");
+    folder(&node, "pg16");
+    let link = node.dir().join("link");
+    symlink(&data, &link).unwrap();
+    // After the order to stop, it keeps serving until the test lets it go.
+    let slow = "stop_grace_period: 2m, entrypoint: [sh, -c, 'start-postgres & trap \"touch \
+                /data/stopping; until [ -e /data/go ]; do sleep 0.1; done; psql -c \\\"INSERT INTO \
+                orders VALUES (301)\\\"; kill -INT $$!; wait; exit\" INT; wait']";
+    let _ = up(&node, &format!("db: {{{DB}, {slow}, volumes: ['./pg15:/data']}}")).ok();
+    fill(&node, "shop_db.1");
+    let create = format!(
+        "service create -d --no-resolve-image --name old --mount type=bind,source={},target=/data \
+         postgres:15",
+        link.display()
+    );
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| up(&node, &format!("db: {{{DB}, volumes: ['./pg16:/data']}}")));
+        until("db is stopping", || {
+            fs::metadata(format!("{data}/stopping")).map_err(|it| it.to_string())
+        });
+        let _ = node.docker(&create, &[]).ok();
+        until("the node delays the task", || {
+            let tasks = node.swarm(&["service", "ps", "--no-trunc", "old"]).to_string();
+            if tasks.contains("still writes to") { Ok(()) } else { Err(tasks) }
+        });
+        fs::write(format!("{data}/go"), "").unwrap();
+    });
+
+    assert_eq!(rows(&node, "old.1"), "301");
+    assert_eq!(node.history("old").len(), 1, "it has waited, and was never refused");
 }
 
 #[test]
