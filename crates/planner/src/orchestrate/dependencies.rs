@@ -36,12 +36,13 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     let mut missing =
         service.spec.depends_on.iter().filter(|it| !is_met(view, service, it)).peekable();
     missing.peek()?;
-    let has_started = |task: &Task| {
+    // A task is past its dependencies once a node has it, even before its process starts.
+    let has_passed = |task: &Task| {
         let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
         task.may_run() || task.has_run() || has_ended || task.status.container.is_some()
     };
     let started: Vec<_> =
-        view.tasks_of_service(&service.id).filter(|task| has_started(task)).collect();
+        view.tasks_of_service(&service.id).filter(|task| has_passed(task)).collect();
     // Only the newest task counts, because an earlier release may have had the same spec. A rollback
     // returns to a spec whose migration has already completed.
     let newest = started.iter().max_by_key(|task| task.meta.spec_version);

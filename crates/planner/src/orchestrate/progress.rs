@@ -394,10 +394,10 @@ fn not_cancelled<'t>(tasks: impl Iterator<Item = &'t Task>) -> Option<&'t Task> 
 
 /// When the task first ran. If it never ran, when it ended by itself.
 fn arrived(task: &Task) -> Option<ClusterTime> {
-    match task.ran_at {
-        at if at != ClusterTime::default() => Some(at),
-        _ => task.ended_by_itself().then_some(task.status.applied_at),
+    if task.has_run() {
+        return Some(task.ran_at);
     }
+    task.ended_by_itself().then_some(task.status.applied_at)
 }
 
 /// Whether sidecars have yet to start in a task that runs. Its slot does not serve before they do.

@@ -111,14 +111,14 @@ fn is_back(view: &Snapshot, dependent: &Service, dependency: &Dependency, other:
     if other.run_state == RunState::Starting {
         return false;
     }
-    let has_started = |task: &Task| {
+    let is_from_this_start = |task: &Task| {
         let is_new = task.meta.created_at >= other.started_at;
         task.wanted() && task.status.has_process() || task.ended_by_itself() && is_new
     };
     let is_over = || is_finished(view, other) || is_cancelled(view, other);
     match dependency.condition {
         DependencyCondition::Started => {
-            view.tasks_of_service(&other.id).any(|it| has_started(it))
+            view.tasks_of_service(&other.id).any(|it| is_from_this_start(it))
                 || other.waits_for_schedule()
                 || is_over()
         }

@@ -401,10 +401,7 @@ impl<'v> Spread<'v> {
 /// True if a task with the present spec failed, and its new node may be the reason.
 fn failed_after_move(service: &Service, task: &Task) -> bool {
     let is_present = task.spec_version() == service.meta.spec_version;
-    let ran = match task.ran_at {
-        never if never == ClusterTime::default() => Duration::ZERO,
-        at => task.status.applied_at.since(at),
-    };
+    let ran = task.run_time(task.status.applied_at);
     is_present && task.is_move && task.ended_by_itself() && ran < MOVE_MONITOR
 }
 

@@ -96,10 +96,9 @@ fn started_since<'v>(view: &'v Snapshot, service: &Service, earlier: &str) -> Op
     view.tasks_of_service(&service.id).find_map(|task| {
         let image = task.spec().container()?.image.as_str();
         // A task that still pulls its image must not keep a mistyped tag from being rolled back.
-        let has_started = task.may_have_started()
-            && (task.status.state >= TaskState::Ready || is_silent(view, task));
+        let may_have_image = task.status.state >= TaskState::Ready || is_silent(view, task);
         let is_newer = task.spec_version() > since && !is_same_image(image, earlier);
-        (has_started && is_newer).then_some(image)
+        (task.may_have_started() && may_have_image && is_newer).then_some(image)
     })
 }
 
