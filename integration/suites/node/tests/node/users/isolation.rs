@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use node_test::{Node, until};
+use node_test::{Netns, Node, until, wire};
 use testbed::{Config, Format, Layers};
 
 use super::roles::docker;
@@ -21,6 +21,45 @@ fn story_deployer_stays_in_its_stack() {
     loaded_image_resolves_no_name(&manager, &ann, &dora);
     sidecar_blocks_host_access(&ann, &dora);
     fifo_as_user_database_fails_at_once(&manager);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn deployers_task_shares_no_ipc_namespace_with_host_access() {
+    let node = Node::start();
+    let netns = Netns::new();
+    wire((node.netns(), "10.77.0.1/24"), (&netns, "10.77.0.2/24"));
+    let _ = node.swarm(&words("init --listen-addr 10.77.0.1:2377")).ok();
+    let cmd = ["sleep", "600"].map(str::to_owned).to_vec();
+    let config = Config { cmd, volumes: vec!["/data".to_owned()], ..Config::default() };
+    node.load(&testbed::busybox("busybox:test", &config, Layers::Plain));
+    let dora = Laptop::of_user(&node, &netns, "dora --role deployer --stack blog");
+    let file = "name: blog
+services:
+  app: {image: 'busybox:test', stop_signal: KILL, network_mode: none, volumes: ['data:/data'],
+    deploy: {update_config: {monitor: 1ms}}}
+volumes: {data: }";
+    fs::write(dora.home.path().join("compose.yaml"), file).unwrap();
+    let _ = dora.swarm("up").ok();
+    let of_task = || node.inside("blog_app.1", "readlink /proc/self/ns/ipc").ok().to_owned();
+    let run = |name: &str, source: &str| {
+        let line = format!("run -d --name {name} --network none -v {source}:/data busybox:test");
+        let _ = node.docker(&line, &[]).ok();
+        node.docker("exec", &[name, "readlink", "/proc/self/ns/ipc"]).ok().to_owned()
+    };
+    let files = node.docker("volume inspect -f {{.Mountpoint}} blog_data", &[]).ok().to_owned();
+
+    // Both write to the task's files, but a bind mount is host access.
+    let confined = run("confined", "blog_data");
+    let with_access = run("bind", &files);
+    assert_eq!(of_task(), confined);
+    assert_ne!(of_task(), with_access);
+
+    // Now the deployer's task is the one that starts later.
+    let _ = node.docker("rm -f confined", &[]).ok();
+    let _ = dora.swarm("service update -d --force blog_app").ok();
+    let _ = node.history_when("app is replaced", "blog_app", |it| it.len() > 1 && it[0].runs());
+    assert_ne!(of_task(), with_access);
 }
 
 /// No registry answers in this network.
