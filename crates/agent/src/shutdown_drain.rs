@@ -188,4 +188,12 @@ mod tests {
         let unread = AgentState::Connected { manager, managers, node: None, tls };
         assert_eq!(wait(unread).await, NOTICE_TIMEOUT);
     }
+
+    #[test]
+    fn only_an_unlimited_grace_period_is_cut() {
+        let long = UNLIMITED_GRACE * 8;
+
+        assert_eq!(finite(long), long);
+        assert_eq!(finite(NO_STOP_TIMEOUT), UNLIMITED_GRACE);
+    }
 }

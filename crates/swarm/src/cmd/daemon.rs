@@ -464,6 +464,16 @@ mod tests {
         }
     }
 
+    /// Without the setting, systemd's default is 90 s.
+    #[test]
+    fn shutdown_unit_cuts_no_grace_period() {
+        let unit = include_str!("../../packaging/units/swarm-tasks.service");
+
+        let limits = Vec::from_iter(unit.lines().filter(|it| it.starts_with("Timeout")));
+
+        assert_eq!(limits, ["TimeoutStopSec=infinity"]);
+    }
+
     #[test]
     fn gateway_subnet_needs_enough_addresses() {
         let served = |text: &str| Settings::parse(text).and_then(Settings::into_options);
