@@ -48,10 +48,29 @@ pub enum Pressure {
     None,
     /// Programs in the pool see too little free space.
     Spare,
-    /// The pool's content no longer fits beside the host's share of the disk.
+    /// The pool's content no longer fits beside the host's share of the disk, or beside a waiting copy.
     Host,
     /// The pool is full or nearly so, and cannot grow.
     LiveData,
+}
+
+/// The free bytes that a copy needed when it was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Want {
+    /// In the pool, as [`crate::Error::Full`] counts them.
+    InPool(u64),
+    /// On the pool's disk, for a plain directory.
+    OnDisk(u64),
+}
+
+/// How the pool makes way for a [`Want`]. A fixed amount of free space would not do: the copy's own writes
+/// would then displace as much again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Limit {
+    /// Only live data makes the pool file larger than this.
+    Size(u64),
+    /// History gives way until the pool's use has once fallen to this.
+    Used(u64),
 }
 
 /// The free bytes that history and spare space leave to images, builds and logs.
@@ -80,6 +99,8 @@ pub(crate) struct Budget {
     pub(crate) free_space: Option<u64>,
     /// An admin has just deleted data in order to get its space back.
     pub(crate) is_shrink_requested: bool,
+    /// A refused copy waits for space.
+    pub(crate) limit: Option<Limit>,
 }
 
 impl Budget {
@@ -126,6 +147,27 @@ impl Budget {
         self.is_shrink_requested || self.is_host_short()
     }
 
+    /// `None` if the copy fits now, or if it would not even fit without the spare space and `history` bytes.
+    pub(crate) fn limit_for(&self, want: Want, history: u64) -> Option<Limit> {
+        let lack = match want {
+            Want::InPool(needed) => needed.saturating_sub(self.free() + self.room()),
+            Want::OnDisk(needed) => needed.saturating_sub(self.disk.free),
+        };
+        if lack == 0 {
+            return None;
+        }
+        let staying = self.used.saturating_sub(history);
+        let margin = self.margin();
+        if matches!(want, Want::OnDisk(_)) && self.allocated.is_some() {
+            // The file stops shrinking up to a margin above its limit.
+            let size = self.size.checked_sub(lack.saturating_add(margin))?;
+            return (staying + margin / 2 * 3 <= size).then_some(Limit::Size(size));
+        }
+        // Volumes keep growing until the next attempt.
+        let used = self.used.checked_sub(lack.saturating_add(margin / 2))?;
+        (staying <= used).then_some(Limit::Used(used))
+    }
+
     pub(crate) fn usage(&self) -> Usage {
         Usage {
             size: self.size,
@@ -145,6 +187,9 @@ impl Budget {
         let least = self.margin() / 2 * 3;
         if self.free() + self.room() < least {
             return Pressure::LiveData;
+        }
+        if matches!(self.limit, Some(Limit::Used(most)) if self.used > most) {
+            return Pressure::Host;
         }
         // A pool that is not a file has the host's free space, and needs none of its own.
         if self.exceeds_fair_size(if self.allocated.is_some() { least } else { 0 }) {
@@ -191,7 +236,14 @@ impl Budget {
     }
 
     fn is_host_short(&self) -> bool {
-        self.disk.free < host_share(self.disk, self.reserve)
+        self.disk.free < host_share(self.disk, self.reserve) || self.size > self.max_size()
+    }
+
+    fn max_size(&self) -> u64 {
+        match self.limit {
+            Some(Limit::Size(size)) => size,
+            Some(Limit::Used(_)) | None => u64::MAX,
+        }
     }
 
     /// By how much a pool file should grow to gain `lacking` free bytes and their metadata.
@@ -225,10 +277,10 @@ impl Budget {
         host_share(self.disk, self.reserve) / 8 * 9
     }
 
-    /// The largest size that leaves the host its share.
+    /// The largest size that leaves the host its share, and a waiting copy its space.
     fn fair_size(&self) -> u64 {
         let outside = if self.allocated.is_some() { self.disk.free } else { 0 };
-        (self.size + outside).saturating_sub(self.left_to_host()) / STEP * STEP
+        (self.size + outside).saturating_sub(self.left_to_host()).min(self.max_size()) / STEP * STEP
     }
 
     fn exceeds_fair_size(&self, free: u64) -> bool {
@@ -251,6 +303,7 @@ mod tests {
             reserve: swarm_disk::RESERVE,
             free_space: None,
             is_shrink_requested: false,
+            limit: None,
             is_metadata_tight: false,
             has_growth_failed: false,
         }
@@ -310,6 +363,39 @@ mod tests {
 
         assert_eq!([1200, 1400, 1600, 2300].map(file), [None, Spare, Host, LiveData]);
         assert_eq!([15_000, 17_000, 17_800, 18_500].map(btrfs), [None, Spare, Host, LiveData]);
+    }
+
+    #[test]
+    fn history_makes_way_for_a_plain_copy_once_and_only_if_that_helps() {
+        let settled = pool(40_000, 12_000, 23_488, 18_000);
+        let want = Want::OnDisk(10_000 * MIB);
+        assert_eq!(settled.pressure(), Pressure::None);
+        assert_eq!(settled.limit_for(want, 1000 * MIB), None);
+        assert_eq!(settled.limit_for(Want::OnDisk(4000 * MIB), 15_000 * MIB), None);
+
+        let limit = settled.limit_for(want, 15_000 * MIB);
+
+        let waiting = Budget { limit, ..settled };
+        assert!(waiting.pressure() == Pressure::Host && waiting.is_space_wanted());
+        let thinned = resized(Budget { limit, ..pool(40_000, 12_000, 23_488, 12_000) });
+        assert!(thinned.disk.free >= 10_000 * MIB, "{thinned:?}");
+        let copying = Budget { limit, ..pool(40_000, 18_000, thinned.size / MIB, 12_000) };
+        assert_eq!(copying.pressure(), Pressure::None);
+    }
+
+    #[test]
+    fn history_makes_way_for_a_copy_into_the_pool_without_a_shrink() {
+        let settled = pool(40_000, 12_000, 23_488, 18_000);
+        let want = Want::InPool(12_000 * MIB);
+        assert_eq!(settled.limit_for(want, 1000 * MIB), None);
+
+        let limit = settled.limit_for(want, 15_000 * MIB);
+
+        let waiting = Budget { limit, ..settled };
+        assert!(waiting.pressure() == Pressure::Host && !waiting.is_space_wanted());
+        let thinned = Budget { limit, ..pool(40_000, 12_000, 23_488, 14_900) };
+        assert_eq!(thinned.pressure(), Pressure::None);
+        assert!(thinned.free() + thinned.room() >= 12_000 * MIB);
     }
 
     #[test]

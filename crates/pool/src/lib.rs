@@ -25,7 +25,7 @@ mod shrinking;
 pub mod subvolume;
 
 pub use btrfs::is_subvolume;
-pub use budget::{Pressure, Usage, host_share};
+pub use budget::{Pressure, Usage, Want, host_share};
 pub use error::Error;
 pub use held::{Held, held_bytes, written_bytes};
 pub use pool::Pool;

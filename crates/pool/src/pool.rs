@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use swarm_disk::Space;
 
-use crate::budget::{Budget, MIN_SIZE};
+use crate::budget::{Budget, Limit, MIN_SIZE, Want};
 use crate::image::{self, Image};
 use crate::{Error, FOLDER, Usage, btrfs, mount_point, program, subvolume};
 use resize::Resized;
@@ -26,6 +26,8 @@ const CLEANING_TIMEOUT: Duration = Duration::from_secs(15);
 const CLEANING_POLL: Duration = Duration::from_millis(200);
 /// How long an empty pool stays after a caller has asked for space, because that caller is about to use it.
 const IDLE_PERIOD: Duration = Duration::from_secs(15);
+/// How long the pool makes way for a refused copy. A failed backup or conversion is retried within an hour.
+const LIMIT_PERIOD: Duration = Duration::from_secs(90 * 60);
 
 /// The pool of one volume directory. Dropping it leaves the pool mounted.
 #[derive(Debug)]
@@ -44,6 +46,9 @@ struct Upkeep {
     reclaimed_at: Option<Instant>,
     /// When a caller last created the pool, or asked for space.
     needed_at: Option<Instant>,
+    /// The latest refused copy, until [`Pool::take_want`].
+    want: Option<Want>,
+    limit: Option<(Limit, Instant)>,
     resizes: resize::Resizes,
 }
 
@@ -115,12 +120,12 @@ impl Pool {
     /// [`Error::Damaged`] if btrfs has become read-only. A failed growth only sets the room to 0.
     pub fn maintain(&self) -> Result<Usage, Error> {
         let mut upkeep = self.lock();
-        let mut now = self.read()?;
+        let mut now = self.read_limited(&mut upkeep)?;
         match upkeep.resizes.follow_budget(&now) {
             Resized::No => {}
-            Resized::Yes => now = self.read()?,
+            Resized::Yes => now = self.read_limited(&mut upkeep)?,
             Resized::CannotGrow => {
-                now = self.read()?;
+                now = self.read_limited(&mut upkeep)?;
                 now.budget.has_growth_failed = true;
             }
         }
@@ -138,8 +143,31 @@ impl Pool {
     /// Those of [`Self::maintain`].
     pub fn usage(&self) -> Result<Usage, Error> {
         // A resize changes the file and the disk one after the other.
-        let _upkeep = self.lock();
-        Ok(self.read()?.budget.usage())
+        let mut upkeep = self.lock();
+        Ok(self.read_limited(&mut upkeep)?.budget.usage())
+    }
+
+    /// Records that a copy was refused. That has no effect until [`Self::make_way`].
+    pub fn want(&self, want: Want) {
+        self.lock().want = Some(want);
+    }
+
+    /// Returns the latest [`Self::want`], once.
+    pub fn take_want(&self) -> Option<Want> {
+        self.lock().want.take()
+    }
+
+    /// Raises the pressure and shrinks the file so that the next attempt of a copy fits. Returns `false`, and
+    /// changes nothing, if it fits already or if the spare space and `history` bytes are not enough.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::maintain`].
+    pub fn make_way(&self, want: Want, history: u64) -> Result<bool, Error> {
+        let mut upkeep = self.lock();
+        let Some(limit) = self.read()?.budget.limit_for(want, history) else { return Ok(false) };
+        upkeep.limit = Some((limit, Instant::now()));
+        Ok(true)
     }
 
     /// Waits until the blocks of all destroyed subvolumes count as free, but at most for 15 s.
@@ -325,9 +353,22 @@ impl Pool {
             reserve,
             free_space,
             is_shrink_requested: false,
+            limit: None,
             is_metadata_tight: false,
             has_growth_failed: false,
         }
+    }
+
+    /// As [`Self::read`], with the limit for a waiting copy.
+    fn read_limited(&self, upkeep: &mut Upkeep) -> Result<Reading, Error> {
+        let mut now = self.read()?;
+        let used = now.budget.used;
+        upkeep.limit = upkeep.limit.filter(|&(limit, since)| {
+            let is_reached = matches!(limit, Limit::Used(most) if used <= most);
+            !is_reached && since.elapsed() < LIMIT_PERIOD
+        });
+        now.budget.limit = upkeep.limit.map(|(limit, _)| limit);
+        Ok(now)
     }
 
     fn read(&self) -> Result<Reading, Error> {

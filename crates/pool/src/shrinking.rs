@@ -117,6 +117,7 @@ mod tests {
             reserve: 0,
             free_space: None,
             is_shrink_requested: false,
+            limit: None,
             is_metadata_tight: false,
             has_growth_failed: false,
         };

@@ -1,5 +1,6 @@
 //! Why work on a volume has failed.
 
+use swarm_runtime::Runtime;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault, Output};
 use swarm_types::text::with_causes;
 
@@ -20,6 +21,16 @@ impl CopyFailure {
             }
             other => other.into(),
         }
+    }
+
+    /// Lets history make way for the next attempt, if this node has lacked space.
+    pub(super) async fn want_space(&self, runtime: &Runtime) {
+        let fault: &CopyFault = match &self.0 {
+            OperationFault::Copy(fault) => fault,
+            OperationFault::Job(JobFault::NoRoomForSnapshot { cause }) => cause,
+            _ => return,
+        };
+        runtime.want_space(fault).await;
     }
 
     /// A state that no input should lead to.

@@ -205,7 +205,7 @@ impl Pool {
     pub fn move_chunk(&self) -> Result<bool, Error> {
         const ACTION: &str = "move a chunk of the pool";
         let mut upkeep = self.lock();
-        let now = self.read()?;
+        let now = self.read_limited(&mut upkeep)?;
         let Some(chunk) = upkeep.resizes.begin_move(&now).map_err(Error::io(ACTION))? else {
             return Ok(false);
         };

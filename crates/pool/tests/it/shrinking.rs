@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use swarm_disk::Space;
-use swarm_pool::{Error, Pool, subvolume};
+use swarm_pool::{Error, Pool, Want, subvolume};
 use testkit::Wait;
 
 use crate::rig::{MIB, Rig, fill, sh};
@@ -111,6 +111,20 @@ fn chunks_move_only_for_an_admin_or_a_short_host() {
         assert!(rig.disk_free() > 200 * MIB, "the host lacks its share");
         rig.assert_intact(&volume);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn file_shrinks_for_a_refused_copy_although_the_host_has_its_share() {
+    let (rig, volume) = Rig::scattered();
+    let needed = rig.disk_free() + 150 * MIB;
+    assert!(!rig.pool.make_way(Want::OnDisk(2048 * MIB), 0).unwrap());
+
+    assert!(rig.pool.make_way(Want::OnDisk(needed), 0).unwrap());
+    rig.settle();
+
+    assert!(rig.disk_free() >= needed, "{} MiB", rig.disk_free() / MIB);
+    rig.assert_intact(&volume);
 }
 
 #[test]

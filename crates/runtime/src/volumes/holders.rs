@@ -139,7 +139,7 @@ fn survey(dir: &Path, pool: &Pool, reserve: u64) -> Result<Survey, Error> {
 }
 
 /// Each subvolume has a device number of its own, so only the size tells btrfs disks apart.
-fn is_on_other_disk(pool: &Usage, disk: Space) -> bool {
+pub(super) fn is_on_other_disk(pool: &Usage, disk: Space) -> bool {
     !pool.is_file && pool.disk.size().abs_diff(disk.size()) > disk.size() / 20
 }
 

@@ -136,6 +136,9 @@ impl NodeVolumes {
                 completed.await
             }
         };
+        if let Err(failure) = &end {
+            failure.want_space(&self.runtime).await;
+        }
         let end = end.map_err(failed)?;
         if end.is_complete || publishes {
             // The managers switch only to a copy that they know. Without them, the grant ends this wait.

@@ -46,6 +46,7 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
         }
         Err(failure) => {
             warn!(%id, kind, volumes, error = %failure, "a volume job has failed");
+            failure.want_space(job.runtime()).await;
             job.report(Report::Failed(field::put_fault(&failure.0))).await;
         }
     }

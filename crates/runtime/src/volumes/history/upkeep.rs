@@ -7,7 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_pool::{Pressure, Usage};
+use futures::future::BoxFuture;
+use swarm_disk::Space;
+use swarm_pool::{Pool, Pressure, Usage, Want};
+use swarm_types::fault::CopyFault;
 use swarm_types::history::HistorySnapshot;
 use swarm_types::{Timestamp, VolumeId};
 use tokio::time::{Instant, sleep};
@@ -19,6 +22,7 @@ use super::inventory::{self, Family};
 use super::retention::ExpiryClock;
 use super::shortfalls::shortfall;
 use super::thinning;
+use crate::volumes::holders::is_on_other_disk;
 use crate::{Error, Runtime};
 
 /// How often histories are checked for being due. Each one is thinned once per snapshot interval.
@@ -33,6 +37,28 @@ const LIMIT_PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 20;
 
 impl Runtime {
+    /// If `fault` is a lack of space on this node, history and spare space make way for the copy's next
+    /// attempt, provided that they hold enough. Doesn't wait for that.
+    pub fn want_space(&self, fault: &CopyFault) -> BoxFuture<'_, ()> {
+        let want = match fault {
+            CopyFault::NoSpace { needed, .. } => Some(Want::OnDisk(*needed)),
+            CopyFault::PoolFull { needed, .. } => Some(Want::InPool(*needed)),
+            _ => None,
+        };
+        let pool = Arc::clone(&self.volume_pool);
+        Box::pin(async move {
+            // A pool that is created later must not act on it.
+            let Some(want) = want.filter(|_| self.pool_report().is_some()) else { return };
+            let record = move |_: &Path| {
+                pool.want(want);
+                Ok(())
+            };
+            if let Err(error) = self.on_disk("ask the pool for space", record).await {
+                warn!(%error, "cannot free space for a copy");
+            }
+        })
+    }
+
     pub(in crate::volumes) async fn keep_history_thinned(&self) -> Infallible {
         let mut due = BTreeMap::new();
         // The host may have booted with a wrong clock.
@@ -86,6 +112,10 @@ impl Runtime {
     /// Deletes snapshots while that is needed and helps, and then moves one chunk if that is due.
     async fn free_space(&self, pause: &mut Option<Pause>) -> Result<(), Error> {
         let pool = Arc::clone(&self.volume_pool);
+        if self.on_disk(READ, move |dir| make_way(dir, &pool)).await? {
+            *pause = None;
+        }
+        let pool = Arc::clone(&self.volume_pool);
         let mut usage = self.pool_usage().await?;
         pause.take_if(|it| it.until <= Instant::now() || usage.pressure > it.pressure);
         while pause.is_none() && may_need_thinning(&usage) {
@@ -136,6 +166,32 @@ impl Pause {
 
 fn may_need_thinning(usage: &Usage) -> bool {
     usage.pressure != Pressure::None || usage.used > thinning::history_limit(usage)
+}
+
+/// Returns `true` if the pool begins to make way for a refused copy.
+fn make_way(dir: &Path, pool: &Pool) -> Result<bool, Error> {
+    let Some(want) = pool.take_want() else { return Ok(false) };
+    let usage = pool.usage()?;
+    let is_elsewhere = matches!(Space::of(dir), Ok(Some(disk)) if is_on_other_disk(&usage, disk));
+    if is_elsewhere && matches!(want, Want::OnDisk(_)) {
+        return Ok(false);
+    }
+    Ok(pool.make_way(want, expendable_bytes(dir, &usage)?)?)
+}
+
+/// What thinning would free for a copy.
+fn expendable_bytes(dir: &Path, usage: &Usage) -> Result<u64, Error> {
+    let families = Family::all(dir)?;
+    let usage = Usage { pressure: usage.pressure.max(Pressure::Host), ..*usage };
+    let passes = thinning::passes(&usage, &inventory::shares(&families)?);
+    let mut bytes = 0;
+    for family in &families {
+        let own = passes.iter().filter(|it| it.owners.contains(&family.owner()));
+        if let Some(keep) = own.map(|it| it.keep).max() {
+            bytes += family.holding(keep)?.bytes;
+        }
+    }
+    Ok(bytes)
 }
 
 /// The next snapshots to delete for space.
