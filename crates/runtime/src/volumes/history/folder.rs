@@ -163,7 +163,7 @@ impl Folder {
         let all = self.list()?;
         let expired = match &settings {
             Some(it) if it.is_active => {
-                retention::expired_while_active(&all, period, it.interval(), now)
+                retention::expired_while_active(&all, period, it.interval(), self.cut_at()?, now)
             }
             _ => retention::expired(&all, period, now),
         };

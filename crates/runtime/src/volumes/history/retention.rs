@@ -47,11 +47,13 @@ impl ExpiryClock {
 }
 
 /// As [`expired`], for a history that should get a periodic snapshot each `interval`. The time in which it
-/// gets none doesn't count as age, so that neither a failure nor its end erases the history.
+/// gets none doesn't count as age, so that neither a failure nor its end erases the history. `cut_at` is the
+/// time of the newest snapshot that was deleted for space.
 pub(super) fn expired_while_active(
     all: &[HistorySnapshot],
     period: Duration,
     interval: Duration,
+    cut_at: Option<Timestamp>,
     now: Timestamp,
 ) -> BTreeSet<OperationId> {
     let Some(newest) = all.last() else { return BTreeSet::new() };
@@ -66,8 +68,9 @@ pub(super) fn expired_while_active(
     let mut gone = BTreeSet::new();
     for pair in periodic.windows(2).rev() {
         let gap = pair[1].taken_at.since(pair[0].taken_at);
-        // Thinning by age leaves smaller gaps.
-        if gap > period / 4 {
+        // Thinning for space keeps one snapshot of each hour. Thinning by age leaves smaller gaps.
+        let is_thinned = cut_at > Some(pair[0].taken_at) && gap.as_secs() <= 2 * HOUR;
+        if gap > period / 4 && !is_thinned {
             let end = older.partition_point(|it| it.taken_at < pair[1].taken_at);
             gone.extend(expired(&older[end..], period, clock));
             older = &older[..end];

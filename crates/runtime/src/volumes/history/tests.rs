@@ -242,10 +242,23 @@ fn time_without_periodic_snapshots_is_not_age_unless_the_volume_is_removed() {
     ] {
         let all = [before.clone(), later].concat();
 
-        let gone = expired_while_active(&all, DAY, MINUTE, minute(now));
+        let gone = expired_while_active(&all, DAY, MINUTE, None, minute(now));
 
         let kept = all.iter().find(|it| !gone.contains(&it.id));
         assert_eq!(kept.map(|it| it.taken_at), oldest.map(minute), "at {now}");
+    }
+}
+
+#[test]
+fn gaps_that_thinning_for_space_has_left_count_as_age() {
+    let all = [0, 300, 360, 420, 480].map(|at| taken(Periodic, at));
+    for (cut_at, period, oldest) in [(None, 120, 0), (Some(479), 120, 360), (Some(479), 200, 0)] {
+        let cut_at = cut_at.map(minute);
+
+        let gone = expired_while_active(&all, MINUTE * period, MINUTE, cut_at, minute(480));
+
+        let kept = all.iter().find(|it| !gone.contains(&it.id));
+        assert_eq!(kept.map(|it| it.taken_at), Some(minute(oldest)), "{cut_at:?}, {period}");
     }
 }
 
