@@ -32,6 +32,7 @@ pub(super) async fn back(
 ) -> anyhow::Result<()> {
     wait.check()?;
     let service = client.service(name, Consistency::Linearizable).await?.value;
+    let before = client.cluster_volumes(Consistency::Linearizable).await?.value;
     let changed = client.rollback_service(&service).await;
     let changed = changed.with_context(|| format!("roll service {name} back"))?;
 
@@ -45,5 +46,6 @@ pub(super) async fn back(
         ));
         return Ok(());
     }
-    wait::converged(wait, &changed, client, out).await
+    wait::converged(wait, &changed, client, out).await?;
+    wait::converted(wait, &changed, Some(before.as_slice()), client, out).await
 }

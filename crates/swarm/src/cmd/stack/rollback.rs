@@ -15,6 +15,7 @@ use super::name;
 use super::restore::RestoreFlags;
 use crate::cmd::folder;
 use crate::cmd::service::wait::Wait;
+use crate::cmd::volume::conversion::{self, Cause, Subject};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
 
@@ -55,6 +56,7 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         plan.request.progress_deadline = deadline;
         return args.restore.carry_out(&plan, args.wait, client, out).await;
     }
+    let before = client.cluster_volumes(Linearizable).await?.value;
     let outcome = client.rollback_stack(stack, args.revision, deadline, WriteMode::Write).await?;
     // If this call fails, the output only lacks the name of the target.
     let deployments = client.deployments(stack, Linearizable).await.map(|it| it.value);
@@ -71,10 +73,16 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         out.note(format_args!("Returning to {target}"));
     }
     print_changes(&outcome, out);
-    match &outcome.deployment {
-        Some(deployment) => follow(deployment, args.wait, client, out).await,
-        None => Ok(()),
+    let Some(deployment) = &outcome.deployment else { return Ok(()) };
+    follow(deployment, args.wait, client, out).await?;
+    if args.wait.detach {
+        return Ok(());
     }
+    // The earlier specs may have a label that puts a volume back into the pool.
+    let services = outcome.objects.iter().filter(|it| it.kind == "service");
+    let names = Vec::from_iter(services.map(|it| it.name.clone()));
+    let cause = Cause { subject: Subject::Services(&names), before: &before };
+    conversion::follow(&cause, args.wait.timeout, client, out).await
 }
 
 fn only_with_data(arg: clap::Arg) -> clap::Arg {

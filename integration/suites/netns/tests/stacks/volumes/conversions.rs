@@ -52,6 +52,24 @@ fn story_volume_leaves_the_pool_with_one_stop_and_keeps_its_snapshots() {
 
 #[test]
 #[ignore = "needs root"]
+fn rollback_waits_until_the_volume_is_back_in_the_pool() {
+    let rig = Rig::new();
+    let pool = rig.pool("w1");
+    let _ = deploy(&rig, HISTORY, "", "").ok();
+    for command in ["stack rollback s", "service rollback s_db"] {
+        let _ = deploy(&rig, "", "", "--yes").ok();
+        assert!(!pool.contains("pg"));
+
+        let back = rig.swarm(command);
+
+        assert!(back.stderr.contains("volume pg is now in the pool on w1"), "{back}");
+        let _ = back.ok();
+        assert!(pool.contains("pg"));
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn volume_stays_in_the_pool_without_room_and_leaves_it_again_after_a_restore() {
     let rig = Rig::new();
     let _disk = Disk::attach(&rig.cluster, "w1", FileSystem::Ext4, 3 << 30);
