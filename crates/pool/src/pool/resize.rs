@@ -8,6 +8,8 @@ use std::io;
 use std::io::ErrorKind::{ResourceBusy, WouldBlock};
 use std::time::{Duration, Instant};
 
+use rustix::io::Errno;
+
 use super::{Pool, Reading};
 use crate::Error;
 use crate::btrfs::{self, Chunk};
@@ -23,8 +25,10 @@ const REQUEST_PERIOD: Duration = Duration::from_secs(600);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(240);
 /// How many moves in a row may gain nothing. The first of them can make room for the next.
 const MAX_VAIN_MOVES: u32 = 3;
-/// How long moves pause after that, unless data is deleted or an admin asks.
+/// How long moves pause after that, unless the pool's use changes or an admin asks.
 const VAIN_PAUSE: Duration = Duration::from_secs(6 * 3600);
+/// How long moves pause after one has given way to writers.
+const YIELD_PAUSE: Duration = Duration::from_secs(30);
 /// How long cuts pause after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 /// A data chunk that is less full than this, in percent, is emptied to make a gap for the last chunk.
@@ -39,6 +43,7 @@ pub(super) struct Resizes {
     promised: Option<(u64, Instant)>,
     requested_at: Option<Instant>,
     moving_since: Option<Instant>,
+    yielded_at: Option<Instant>,
     vain: Option<VainMoves>,
 }
 
@@ -148,12 +153,18 @@ impl Resizes {
         self.requested_at.is_some_and(|at| at.elapsed() < REQUEST_PERIOD)
     }
 
+    /// Earlier moves say nothing about a pool that has since gained or lost much data.
+    fn forget_vain_moves(&mut self, used: u64, margin: u64) {
+        self.vain
+            .take_if(|it| it.last_at.elapsed() > VAIN_PAUSE || used.abs_diff(it.used) > margin);
+    }
+
     /// The chunk to move now, which the caller then moves.
     fn begin_move(&mut self, now: &Reading) -> io::Result<Option<Chunk>> {
-        let used = now.budget.used;
-        self.vain.take_if(|it| {
-            it.last_at.elapsed() > VAIN_PAUSE || used + now.budget.margin() < it.used
-        });
+        self.forget_vain_moves(now.budget.used, now.budget.margin());
+        if self.yielded_at.is_some_and(|at| at.elapsed() < YIELD_PAUSE) {
+            return Ok(None);
+        }
         let has_given_up = matches!(self.moves(), Moves::GivenUp);
         if !self.budget(now).is_space_wanted() || has_given_up || self.is_moving() {
             return Ok(None);
@@ -171,7 +182,13 @@ impl Resizes {
 
     /// `result` has the end of the last chunk after the move.
     fn end_move(&mut self, moved: Chunk, used: u64, result: &io::Result<u64>) {
-        self.moving_since = None;
+        let is_late = self.moving_since.take().is_some_and(|at| at.elapsed() > MOVE_TIMEOUT);
+        let cancelled = Some(Errno::CANCELED.raw_os_error());
+        // The pool had to grow, so it is unknown what the move would have gained.
+        if !is_late && result.as_ref().is_err_and(|it| it.raw_os_error() == cancelled) {
+            self.yielded_at = Some(Instant::now());
+            return;
+        }
         // btrfs has refused to begin, because of another operation.
         if result.as_ref().is_err_and(|it| matches!(it.kind(), WouldBlock | ResourceBusy)) {
             return;
@@ -229,4 +246,46 @@ fn relocate(root: &File, chunk: Chunk) -> io::Result<u64> {
     // The chunk's space is free only after a commit.
     btrfs::sync(root)?;
     Ok(btrfs::chunks(root)?.iter().map(Chunk::end).max().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::budget::GIB;
+
+    const CHUNK: Chunk = Chunk { offset: 9 * GIB, length: GIB, address: 0 };
+
+    /// After as many moves with this result as may be in vain, in a pool that uses 5 GiB.
+    fn after_moves(result: &io::Result<u64>) -> Resizes {
+        let mut resizes = Resizes::default();
+        for _ in 0..MAX_VAIN_MOVES {
+            resizes.moving_since = Some(Instant::now());
+            resizes.end_move(CHUNK, 5 * GIB, result);
+        }
+        resizes
+    }
+
+    #[test]
+    fn moves_that_give_way_to_writers_are_not_in_vain() {
+        for (result, gives_up) in [
+            (Err(io::Error::from(Errno::CANCELED)), false),
+            (Err(io::Error::from(Errno::NOSPC)), true),
+            (Ok(CHUNK.end()), true),
+        ] {
+            let moves = after_moves(&result).moves();
+
+            assert_eq!(matches!(moves, Moves::GivenUp), gives_up, "{result:?}");
+        }
+    }
+
+    #[test]
+    fn vain_moves_are_forgotten_when_the_use_rises_or_falls() {
+        for (used, is_forgotten) in [(3, true), (5, false), (7, true)] {
+            let mut resizes = after_moves(&Ok(CHUNK.end()));
+
+            resizes.forget_vain_moves(used * GIB, GIB);
+
+            assert_eq!(resizes.vain.is_none(), is_forgotten, "{used} GiB");
+        }
+    }
 }
