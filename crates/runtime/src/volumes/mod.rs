@@ -146,9 +146,9 @@ impl Runtime {
     pub fn remove_volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let held = self.hold_volumes([name.to_owned()].into()).await?;
-            if self.volume(name).await?.is_none() {
+            let Some(volume) = self.volume(name).await? else {
                 return Err(Error::VolumeMissing { name: name.into() });
-            }
+            };
             if let Some(container) = self.users(name).await?.into_iter().next() {
                 return Err(Error::VolumeInUse { name: name.into(), container });
             }
@@ -156,7 +156,15 @@ impl Runtime {
             self.make_room().await;
             let name = name.to_owned();
             let events = self.events.clone();
-            self.change(&held, "remove a volume", move |dir| remove(dir, &name, &events)).await
+            let pool = volume.is_pooled.then(|| Arc::clone(&self.volume_pool));
+            self.change(&held, "remove a volume", move |dir| {
+                remove(dir, &name, &events)?;
+                if let Some(pool) = pool {
+                    pool.request_shrink();
+                }
+                Ok(())
+            })
+            .await
         })
     }
 

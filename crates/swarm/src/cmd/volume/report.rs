@@ -156,7 +156,11 @@ pub(super) fn success(
 pub(super) fn conversion(volume: &ClusterVolume, pause: Duration, nodes: &[Node]) -> Vec<String> {
     let name = volume.volume.name();
     let host = &volume.hostname;
-    let place = if volume.pool(nodes).is_some() { "in the pool" } else { "a plain directory" };
+    let (place, effect) = if volume.pool(nodes).is_some() {
+        ("in the pool", "frees that space now")
+    } else {
+        ("a plain directory", "removes it now, but any snapshots hold its space until they expire")
+    };
     let mut line = format!("volume {name} is now {place} on {host}");
     if !volume.services.is_empty() {
         line += &format!("; pause: {}", rounded(pause));
@@ -166,7 +170,7 @@ pub(super) fn conversion(volume: &ClusterVolume, pause: Duration, nodes: &[Node]
     let old = copies.find(|(_, it)| it.mark.is_some_and(|mark| Some(mark.id) == source));
     let old = old.filter(|(_, it)| it.name != name).map(|(_, it)| {
         format!(
-            "its old copy stays for 7 days: `swarm volume rm --node {host} {}` frees that space now",
+            "its old copy stays for 7 days: `swarm volume rm --node {host} {}` {effect}",
             it.name
         )
     });

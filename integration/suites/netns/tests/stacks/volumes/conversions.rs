@@ -39,6 +39,7 @@ fn story_volume_leaves_the_pool_with_one_stop_and_keeps_its_snapshots() {
 
     assert!(left.stderr.contains("interrupts"), "{left}");
     assert!(left.stderr.contains("volume pg is now a plain directory on w1"), "{left}");
+    assert!(left.stderr.contains("snapshots hold its space"), "{left}");
     let _ = left.ok();
     assert!(!pool.contains("pg"));
     assert_eq!(rig.log("w1", "pg"), "start end start");
