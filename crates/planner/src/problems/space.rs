@@ -59,6 +59,8 @@ fn advice(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> Option<String> 
     let volume = &holder.volume;
     Some(match holder.kind {
         HolderKind::SetAside => holder.expiry_advice()?,
+        // Copies in progress and the parents of transfers go by themselves.
+        HolderKind::Volume if volume.is_empty() => return None,
         HolderKind::Volume if is_old_copy(view, node, holder) => format!(
             "the old copy {volume} holds {size}: if you no longer need it, run `swarm volume rm \
              --node {} {volume}`",

@@ -13,6 +13,7 @@ use swarm_types::object::space::{self, HolderKind, MAX_HOLDERS, SpaceHolder};
 use tracing::warn;
 
 use super::history::Family;
+use super::staging::WORK;
 use super::{VolumeSize, size, store};
 use crate::{Error, Runtime};
 
@@ -108,19 +109,27 @@ fn survey(dir: &Path, pool: &Pool, reserve: u64) -> Result<Survey, Error> {
     if !is_short {
         return Ok(Survey::default());
     }
+    let unnamed = |kind, bytes| SpaceHolder { kind, volume: String::new(), snapshot: None, bytes };
     let mut holders = Vec::new();
+    // Transfer parents and copies in progress go by themselves, so they share one holder without a name.
+    let mut parents = 0;
     for family in Family::all(dir)? {
         holders.extend(family.holders()?);
+        parents += family.parent_bytes(dir)?;
     }
     if let Some(usage) = usage.filter(|it| is_on_other_disk(it, disk)) {
+        holders.push(unnamed(HolderKind::Volume, parents));
         return Ok(Survey { device: None, holders, step: usage.used / REPORT_STEPS });
     }
-    let unnamed = |kind, bytes| SpaceHolder { kind, volume: String::new(), snapshot: None, bytes };
-    let mut named: u64 = holders.iter().map(|it| it.bytes).sum();
+    let mut named = parents + holders.iter().map(|it| it.bytes).sum::<u64>();
     if let Some(usage) = usage.filter(|it| it.is_file) {
         holders.push(unnamed(HolderKind::Spare, usage.size.saturating_sub(usage.used)));
         named = usage.size;
     }
+    let staged = size::measure(&dir.join(WORK), Instant::now() + WALK_TIMEOUT);
+    let staged = staged.map_or(0, |it| it.disk);
+    holders.push(unnamed(HolderKind::Volume, parents + staged));
+    named += staged;
     let mut unmeasured = String::new();
     for volume in store::list(dir)?.into_iter().filter(|it| !it.is_pooled && it.options.is_empty())
     {
@@ -155,6 +164,22 @@ mod tests {
             bytes,
         };
         Survey { device: None, holders: sizes.iter().enumerate().map(holder).collect(), step: 10 }
+    }
+
+    #[test]
+    fn copy_in_progress_counts_among_the_volumes() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let staging = dir.join(WORK).join("job");
+        std::fs::create_dir_all(&staging).unwrap();
+        let table = Vec::from_iter((0..1 << 18).map(|_| rand::random::<u8>()));
+        std::fs::write(staging.join("table"), table).unwrap();
+
+        // With this reserve, every disk is short.
+        let found = super::survey(dir, &Pool::new(dir, None, 0), u64::MAX).unwrap();
+
+        let copies = found.holders.iter().find(|it| it.kind == HolderKind::Volume);
+        assert!(copies.is_some_and(|it| it.bytes >= 1 << 18), "{found:?}");
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl VolumeSnapshot {
 }
 
 /// The snapshots that a folder owns, oldest first.
-fn list(dir: &Path, folder: &Path) -> Result<Vec<VolumeSnapshot>, Error> {
+pub(super) fn list(dir: &Path, folder: &Path) -> Result<Vec<VolumeSnapshot>, Error> {
     let links = links::entries(folder).map_err(Error::io("list snapshots"))?;
     let mut all = Vec::from_iter(links.into_iter().filter_map(|it| VolumeSnapshot::read(dir, it)));
     all.sort_by_key(|snapshot| snapshot.created_at);

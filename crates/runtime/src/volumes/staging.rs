@@ -16,7 +16,7 @@ use super::copies::write_mark;
 use super::{Held, NewVolume, clear, images, links, pooled, store};
 use crate::{Error, Runtime};
 
-const WORK: &str = ".work";
+pub(super) const WORK: &str = ".work";
 
 /// A folder for copies in progress. No sweep removes it while this value exists.
 #[derive(Debug)]

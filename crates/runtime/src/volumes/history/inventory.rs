@@ -13,7 +13,7 @@ use super::thinning::{self, Holding, Keep, Owner, Share};
 use super::{KeptSnapshot, READ};
 use crate::Error;
 use crate::volumes::copies::read_mark;
-use crate::volumes::{Volume, store};
+use crate::volumes::{Volume, snapshots, store};
 
 /// How many of a volume's newest states that were set aside are measured.
 const MAX_SET_ASIDE: usize = 32;
@@ -82,6 +82,20 @@ impl Family {
     /// The bytes that only history holds.
     fn history_bytes(&self) -> Result<u64, Error> {
         Ok(self.measure(Keep::Nothing)?.1.at_least)
+    }
+
+    /// The bytes that only the parents of its incremental transfers hold.
+    pub(in crate::volumes) fn parent_bytes(&self, dir: &Path) -> Result<u64, Error> {
+        let mut parents = Vec::new();
+        for copy in &self.copies {
+            let own = snapshots::list(dir, &dir.join(&copy.name))?;
+            parents.extend(own.into_iter().map(|it| it.path));
+        }
+        if parents.is_empty() {
+            return Ok(0);
+        }
+        let staying = paths(&self.copies, &Vec::from_iter(&self.snapshots));
+        Ok(held_bytes(&parents, &staying)?.at_least)
     }
 
     /// Its copies, its states that were set aside, and its history. A shared block counts for the first of these.

@@ -501,3 +501,20 @@ fn holders_tell_live_data_from_history_and_from_what_was_set_aside() {
         ]
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn transfer_parent_holds_what_neither_the_volume_nor_its_history_has() {
+    let rig = Rig::new();
+    let dir = &rig.folder.dir;
+    rig.save("head -c 5M /dev/urandom >log", Periodic, 1);
+    sh(&rig.files, "head -c 10M /dev/urandom >table");
+    let name = format!("snapshot.{}", CopyId::MIN);
+    let parent = links::create_for_snapshot(dir, &dir.join("pg"), &name, "pg").unwrap();
+    swarm_pool::subvolume::snapshot(&rig.files, &parent).unwrap();
+    sh(&rig.files, "rm log table; sync -f .");
+
+    let bytes = Family::all(dir).unwrap()[0].parent_bytes(dir).unwrap();
+
+    assert!(bytes.abs_diff(10 << 20) < 2 << 20, "{bytes}");
+}
