@@ -54,7 +54,9 @@ faults! {
         NoSpace "no_space" { needed: u64, free: u64 }
             => format!(
                 "not enough disk space: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20
-            );
+            ),
+            "if history holds enough, the node is freeing it: try again in a few minutes; otherwise free \
+             space on its disk";
         /// The destination has too few free inodes.
         NoInodes "no_inodes" { needed: u64, free: u64 }
             => format!("not enough inodes: {needed} needed, {free} free");
@@ -76,7 +78,8 @@ faults! {
         /// The pool has too little free space, and cannot grow. Both amounts are in bytes.
         PoolFull "pool_full" { needed: u64, free: u64 }
             => format!("the pool is full: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20),
-            "free space on its disk; if that is nearly full, `swarm doctor` names what holds it";
+            "if history holds enough, the node is freeing it: try again in a few minutes; otherwise free \
+             space on its disk; if that is nearly full, `swarm doctor` names what holds it";
         /// The volume contains a btrfs subvolume, whose files a snapshot would omit.
         NestedSubvolume "nested_subvolume" { path: String }
             => format!("a snapshot would omit the nested subvolume {path:?}"),

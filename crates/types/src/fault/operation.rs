@@ -179,7 +179,9 @@ faults! {
         NoRoomForSnapshot "local_snapshot_no_room" { cause: Box<CopyFault> }
             => "cannot take a local snapshot",
             format!(
-                "free space for a second local copy, or back up a dump with the label {BACKUP_PATH_LABEL}"
+                "if history holds enough, a failed backup makes the node free it: try again in a few minutes; \
+                 otherwise free space for a second local copy, or back up a dump with the label \
+                 {BACKUP_PATH_LABEL}"
             );
         /// The command of `swarm.backup.before` exited with an error.
         HookFailed "backup_hook_failed" { volume: String, exit_code: u32, output: Output }
