@@ -17,7 +17,7 @@ use swarm_types::volume_names::SLOT;
 use swarm_types::{Change, Service};
 
 use super::folders::may_run_on;
-use super::program::{Likeness, Program, is_same_server};
+use super::program::{Likeness, Program, is_auxiliary, is_same_server};
 use super::writers::{
     Data, Write, has_stopped_writing, is_one_off, is_single, storage_of_service, written,
 };
@@ -254,7 +254,8 @@ impl<'v> Instances<'v> {
                 return false;
             }
             let at_volume = |service: &Service, data: &Data, write: &Write| {
-                let targets = write.targets.iter().filter(|it| image.is_data_path(it));
+                let is_data = |target: &str| image.is_data_path(target) && !is_auxiliary(target);
+                let targets = write.targets.iter().filter(|target| is_data(target));
                 let mounter = Mounter::of_service(service);
                 Vec::from_iter(targets.map(|it| mounter.storage(data, it, write.slot)))
             };

@@ -121,6 +121,15 @@ pub(super) fn is_same_server(
     }
 }
 
+/// Whether a mount target holds settings or logs. Some images declare those as a `VOLUME` too, and the members
+/// of a cluster share them, as Kafka's do with `/etc/kafka/secrets`.
+pub(super) fn is_auxiliary(target: &str) -> bool {
+    let name = target.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    target.starts_with("/etc/")
+        || target.starts_with("/docker-entrypoint")
+        || matches!(name, "certs" | "conf" | "configdb" | "log" | "logs" | "secrets")
+}
+
 /// Whether `job` was created by `swarm run --like`, and has the command of `server`. The node also compares
 /// the command of the image.
 pub(crate) fn repeats(job: &Service, server: &Service) -> bool {

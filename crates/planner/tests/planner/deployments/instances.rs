@@ -527,6 +527,23 @@ fn variable_or_tag_gives_an_application_another_role_but_not_a_database() {
 }
 
 #[test]
+fn members_of_a_cluster_may_share_settings_and_logs_at_a_volume() {
+    for (target, expected) in [
+        ("/var/lib/kafka/data", "refused"),
+        ("/etc/kafka/secrets", "silent"),
+        ("/docker-entrypoint-initdb.d", "silent"),
+        ("/logs", "silent"),
+    ] {
+        let (mut rig, nodes) = cluster();
+        let mut files = project("s", &rig.push("kafka:1", &[target], &[9092]), "/srv/shared");
+        first_mount(&mut files.services[0].spec).target = target.to_owned();
+        let files = with_copy(files, |it| container(it).env.push("BROKER_ID=2".to_owned()));
+
+        assert_eq!(verdict(&rig.plan(&files, on(nodes[0]))), expected, "{target}");
+    }
+}
+
+#[test]
 fn copy_of_a_server_is_told_both_ways_out_but_a_rename_to_prune() {
     let (mut rig, nodes) = cluster();
     let files = project("s", &rig.push("db:1", &["/data"], &[]), "pg");
