@@ -522,7 +522,8 @@ mod tests {
 
     #[test]
     fn container_is_awaited_only_for_the_storage_that_it_gives_up() {
-        let [kept, dropped] = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let kept = tempfile::tempdir().unwrap();
+        let dropped = tempfile::tempdir().unwrap();
         let both = [storage(kept.path(), "/kept"), storage(dropped.path(), "/dropped")].concat();
         let claims = BTreeMap::from([("old".to_owned(), claim(0, both.clone(), 7, ""))]);
         let gives_up = |_: &str, target: &str| target == "/dropped";

@@ -23,7 +23,7 @@ use crate::rootfs::Layers;
 use owner::GivenOwner;
 
 const MARK: &str = "filling";
-/// The content of the mark if the image also sets the volume's owner.
+/// The content of the mark if the image also sets the volume's owner. Otherwise it is empty.
 const SETS_OWNER: &[u8] = b"owner";
 
 /// Stack size for recursing into nested directories.
@@ -91,7 +91,7 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
     let given = GivenOwner::read(&volume)?;
     let settings = known.map(|volume| volume.options).unwrap_or_default();
     // An interrupted copy may have set the owner, which must not count as a program's choice.
-    let was_setting_owner = fs::read(&mark).is_ok_and(|it| it == SETS_OWNER);
+    let was_setting_owner = fs::metadata(&mark).is_ok_and(|it| it.len() > 0);
     // A tmpfs has a new root whenever it is mounted.
     let is_tmpfs = settings.get("type").is_some_and(|it| it == "tmpfs");
     let top = if options::is_bind(&settings) {

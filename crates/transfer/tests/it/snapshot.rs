@@ -178,7 +178,8 @@ async fn snapshot_without_space_fails_before_it_copies() {
 
     let error = copies(&[&folders]).await.err().unwrap();
 
-    assert_eq!(error.to_string(), "not enough disk space: 515 MiB needed, 1 MiB free");
+    let text = error.to_string();
+    assert!(text.starts_with("not enough disk space: 515 MiB needed, 1 MiB free;"), "{text}");
     assert_eq!(fs::read_dir(&folders.target).unwrap().count(), 0);
 }
 
