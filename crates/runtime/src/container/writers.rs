@@ -286,7 +286,7 @@ fn leaving(
 enum Role {
     /// It has the storage at a `VOLUME` too, and its image exposes the same port, or neither image has one.
     SameServer,
-    /// It has the storage at another path, but its image exposes the same port, as a server for a repair does.
+    /// One of the two has the storage at another path, as a server for a repair does, but both expose a port.
     ServerAtOtherPath,
     /// It has the storage at a `VOLUME`.
     Server,
@@ -295,11 +295,14 @@ enum Role {
 }
 
 impl Claim {
-    /// `None` unless `other` writes to storage that this container has at a `VOLUME`.
+    /// `None` unless `other` writes to storage that this container has at a `VOLUME`, or that a server with its
+    /// port has there.
     fn role_of(&self, other: &Self) -> Option<Role> {
-        let data = common(&self.storage, &other.storage).filter(|(own, _)| own.mount.is_data);
-        let is_server = data.map(|(_, theirs)| theirs.mount.is_data).max()?;
         let has_same_port = self.exposed.iter().any(|it| other.exposed.contains(it));
+        let data = common(&self.storage, &other.storage)
+            .filter(|(own, theirs)| own.mount.is_data || has_same_port && theirs.mount.is_data);
+        let is_server =
+            data.map(|(own, theirs)| own.mount.is_data && theirs.mount.is_data).max()?;
         if !is_server {
             return Some(if has_same_port { Role::ServerAtOtherPath } else { Role::Helper });
         }
@@ -328,7 +331,8 @@ fn hosts<'c>(claims: &'c BTreeMap<String, Claim>, peer: &IpcPeer, own: &Claim) -
     for (id, claim) in claims {
         let Some(ipc) = &claim.ipc else { continue };
         let Some(role) = own.role_of(claim) else { continue };
-        let is_repair = role == Role::ServerAtOtherPath && ipc.peer.stack.is_empty();
+        let has_no_stack = ipc.peer.stack.is_empty() || peer.stack.is_empty();
+        let is_repair = role == Role::ServerAtOtherPath && has_no_stack;
         let is_near = is_repair || ipc.peer.stack == peer.stack;
         let is_worth_joining =
             role == Role::SameServer || is_near && !has_stranger.contains(&ipc.namespace);
@@ -488,9 +492,11 @@ mod tests {
         ]);
 
         let of_server = hosts(&claims, &peer(""), &writer(5, "/data", "", &[5432]));
-        let of_helper = hosts(&claims, &peer(""), &writer(5, "/source", "", &[5432]));
+        let of_repair = hosts(&claims, &peer(""), &writer(5, "/mnt", "", &[5432]));
+        let of_helper = hosts(&claims, &peer(""), &writer(5, "/source", "", &[]));
 
         assert_eq!(of_server, ["db", "copy", "browser", "backup"]);
+        assert_eq!(of_repair, ["db", "copy"]);
         assert_eq!(of_helper, [""; 0]);
     }
 

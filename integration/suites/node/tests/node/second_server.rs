@@ -86,6 +86,9 @@ fn story_second_postgres_exits_and_the_first_restarts_after_a_crash() {
     node.start_daemon();
     let plain = node.docker(&format!("{run} postgres:15"), &[]);
     assert!(plain.refusal().contains(REFUSAL), "{plain}");
+    let repair =
+        node.docker("run --network none -v shop_pg:/mnt -e PGDATA=/mnt/pg postgres:15", &[]);
+    assert!(repair.refusal().contains(REFUSAL), "{repair}");
 
     // This container keeps the namespace, with the shared memory of the killed server.
     let _ = node.docker(&format!("{run} -d --entrypoint sleep postgres:15 600"), &[]).ok();
