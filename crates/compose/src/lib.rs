@@ -247,6 +247,9 @@ impl Project {
     /// on them.
     pub fn choose_profiles(&mut self, chosen: &[String]) {
         let all = chosen.iter().any(|profile| profile == "*");
+        // Without a choice, Compose enables the empty name, which `${PROFILE:-}` often yields.
+        let unnamed = [String::new()];
+        let chosen = if chosen.is_empty() { &unnamed } else { chosen };
         let disabled = &mut self.disabled;
         self.config.services.retain(|name, service| {
             let mut own = service.profiles.iter();

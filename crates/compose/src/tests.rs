@@ -216,6 +216,17 @@ fn services_of_other_profiles_are_left_out_but_known() {
 }
 
 #[test]
+fn empty_profile_is_enabled_unless_another_is_chosen() {
+    for (chosen, services) in [(vec![], 1), (vec!["x".to_owned()], 0)] {
+        let mut project = read("services: {a: {image: a, profiles: ['']}}").unwrap();
+
+        project.choose_profiles(&chosen);
+
+        assert_eq!(project.config.services.len(), services, "{chosen:?}");
+    }
+}
+
+#[test]
 fn an_optional_dependency_may_be_left_out() {
     let stack = |required: bool| {
         let text = format!(
