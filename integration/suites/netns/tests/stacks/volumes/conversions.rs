@@ -6,7 +6,7 @@ use netns_test::{Disk, FileSystem};
 use node_test::Ran;
 
 use super::Rig;
-use super::history::stop_growth;
+use super::history::{stop_growth, write_random};
 
 const HISTORY: &str = "swarm.volume.history: 1h";
 
@@ -79,6 +79,8 @@ fn volume_stays_in_the_pool_without_room_and_leaves_it_again_after_a_restore() {
     rig.save_row("w1", "pg", "old");
     let snapshot = rig.history_has_row("w1", "old");
     rig.write_row("w1", "new");
+    // The pool's spare space would make room for a smaller volume.
+    write_random(&rig.file("w1", "pg", "table"), 500 << 20);
     stop_growth(&rig.cluster.volume_dir("w1"));
 
     let failed = rig.swarm("volume update --yes --label-rm swarm.volume.history pg");
@@ -94,7 +96,6 @@ fn volume_stays_in_the_pool_without_room_and_leaves_it_again_after_a_restore() {
 
     rig.await_status("pg", "the restored copy has left the pool", |_| !pool.contains("pg"));
     rig.shows("exec s_db.1 cat /data/row", "old");
-    println!("{failed}");
 }
 
 #[test]

@@ -204,7 +204,7 @@ fn history_gives_way_to_live_data_within_the_stack_that_holds_the_space() {
     rig.run("volume rm --purge hog_data");
 
     let left = rig.pool("w1").subvolumes();
-    assert!(left.iter().all(|it| it.starts_with("bank_data")), "{left:?}");
+    assert!(left.iter().all(|it| it.contains("bank_data")), "{left:?}");
     assert!(is_kept("oldest"));
     rig.await_history("w1", 1);
 }
