@@ -3,6 +3,7 @@
 //! A resize into allocated space makes btrfs move chunks while it already lacks that space. It can then
 //! run out of space for metadata, and become read-only. So the file loses only its unallocated tail, and
 //! a chunk in the way is first moved down by a balance of its own, while the file still has ample room.
+//! A file without that room borrows it from the disk, or else first merges its sparse chunks.
 
 use crate::btrfs::Chunk;
 use crate::budget::{Budget, GIB, MIB, STEP};
@@ -18,8 +19,16 @@ pub(crate) struct Layout {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Move {
     pub(crate) chunk: Chunk,
-    /// By how much the file must grow first, so that the move has ample room.
-    pub(crate) loan: u64,
+    pub(crate) room: Room,
+}
+
+/// How a move gets ample room.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Room {
+    /// The file first grows by this much, which may be 0.
+    Loan(u64),
+    /// The chunk stays for now. A sparse one is emptied into the gaps of the others, which allocates nothing.
+    Compaction,
 }
 
 /// Whether a cut must leave the room for later moves.
@@ -84,7 +93,13 @@ impl Layout {
         }
         // A fragmented pool has allocated all its space, however much is free.
         let loan = size - self.budget.size;
-        (loan <= self.budget.room()).then_some(Move { chunk: self.last, loan })
+        if loan <= self.budget.room() {
+            return Some(Move { chunk: self.last, room: Room::Loan(loan) });
+        }
+        // No new chunk could be made, so the existing ones must have room for both data and metadata.
+        let gaps = self.allocated.saturating_sub(self.budget.used);
+        let has_room = gaps >= 2 * working_room(self.budget.size) && !self.budget.is_metadata_tight;
+        has_room.then_some(Move { chunk: self.last, room: Room::Compaction })
     }
 }
 
@@ -131,7 +146,7 @@ mod tests {
             ("a chunk is in the way", layout([0, 1, 17], 3), Some(19), Some(17)),
             ("it is at the very end", layout([0, 1, 19], 3), None, Some(19)),
             ("the data needs the space", layout(1..19, 18), None, None),
-            ("nearly all is allocated", layout(0..19, 3), None, None),
+            ("nearly all is allocated", layout(0..19, 17), None, None),
         ] {
             let found = found.unwrap();
 
@@ -141,12 +156,17 @@ mod tests {
     }
 
     #[test]
-    fn fully_allocated_file_borrows_the_room_for_a_move_only_if_the_disk_has_it() {
-        for (free, loan) in [(1024, None), (2048, Some(1280))] {
+    fn fully_allocated_file_borrows_the_room_for_a_move_or_else_compacts() {
+        for (free, is_metadata_tight, room) in [
+            (2048, true, Some(Room::Loan(1280 * MIB))),
+            (1024, false, Some(Room::Compaction)),
+            (1024, true, None),
+        ] {
             let mut found = layout(0..20, 3).unwrap();
             found.budget.disk.free = free * MIB;
+            found.budget.is_metadata_tight = is_metadata_tight;
 
-            assert_eq!(found.next_move().map(|it| it.loan / MIB), loan);
+            assert_eq!(found.next_move().map(|it| it.room), room);
         }
     }
 

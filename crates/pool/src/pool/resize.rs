@@ -15,7 +15,7 @@ use crate::Error;
 use crate::btrfs::{self, Chunk};
 use crate::budget::Budget;
 use crate::image::Image;
-use crate::shrinking::{Layout, Move, Moves};
+use crate::shrinking::{Layout, Move, Moves, Room};
 
 /// How long the space for a copy is safe from a cut. The copy then either uses it, or makes the pool grow again.
 const PROMISE_PERIOD: Duration = Duration::from_secs(60);
@@ -159,8 +159,8 @@ impl Resizes {
             .take_if(|it| it.last_at.elapsed() > VAIN_PAUSE || used.abs_diff(it.used) > margin);
     }
 
-    /// The chunk to move now, which the caller then moves.
-    fn begin_move(&mut self, now: &Reading) -> io::Result<Option<Chunk>> {
+    /// The move to make now, which the caller then makes.
+    fn begin_move(&mut self, now: &Reading) -> io::Result<Option<Move>> {
         self.forget_vain_moves(now.budget.used, now.budget.margin());
         if self.yielded_at.is_some_and(|at| at.elapsed() < YIELD_PAUSE) {
             return Ok(None);
@@ -170,14 +170,14 @@ impl Resizes {
             return Ok(None);
         }
         let next = self.layout(now)?.and_then(|it| it.next_move());
-        let (Some(Move { chunk, loan }), Some(image)) = (next, &now.image) else { return Ok(None) };
+        let (Some(next), Some(image)) = (next, &now.image) else { return Ok(None) };
         // One that a crash has left paused would refuse this one.
         btrfs::cancel_balance(&now.root)?;
-        if loan > 0 {
+        if let Room::Loan(loan @ 1..) = next.room {
             image.grow(&now.root, loan)?;
         }
         self.moving_since = Some(Instant::now());
-        Ok(Some(chunk))
+        Ok(Some(next))
     }
 
     /// `result` has the end of the last chunk after the move.
@@ -223,21 +223,45 @@ impl Pool {
         const ACTION: &str = "move a chunk of the pool";
         let mut upkeep = self.lock();
         let now = self.read_limited(&mut upkeep)?;
-        let Some(chunk) = upkeep.resizes.begin_move(&now).map_err(Error::io(ACTION))? else {
+        let Some(Move { chunk, room }) =
+            upkeep.resizes.begin_move(&now).map_err(Error::io(ACTION))?
+        else {
             return Ok(false);
         };
         let lacked_gap = upkeep.resizes.vain.is_some();
         drop(upkeep);
 
-        tracing::info!(offset = chunk.offset, bytes = chunk.length, "moving a chunk of the pool");
-        let moved = if lacked_gap {
-            btrfs::relocate_sparse(&now.root, SPARSE).and_then(|()| relocate(&now.root, chunk))
-        } else {
-            relocate(&now.root, chunk)
+        tracing::info!(
+            offset = chunk.offset,
+            bytes = chunk.length,
+            ?room,
+            "moving a chunk of the pool"
+        );
+        let moved = match room {
+            Room::Compaction => match compact(&now.root) {
+                Ok(true) => {
+                    self.lock().resizes.moving_since = None;
+                    return Ok(true);
+                }
+                vain => vain.map(|_| chunk.end()),
+            },
+            Room::Loan(_) if lacked_gap => {
+                compact(&now.root).and_then(|_| relocate(&now.root, chunk))
+            }
+            Room::Loan(_) => relocate(&now.root, chunk),
         };
         self.lock().resizes.end_move(chunk, now.budget.used, &moved);
         moved.map(|_| true).map_err(Error::io(ACTION))
     }
+}
+
+/// Empties one sparse chunk. Returns whether less is allocated afterwards.
+fn compact(root: &File) -> io::Result<bool> {
+    let allocated = || btrfs::chunks(root).map(|all| all.iter().map(|it| it.length).sum::<u64>());
+    let before = allocated()?;
+    btrfs::relocate_sparse(root, SPARSE)?;
+    btrfs::sync(root)?;
+    Ok(allocated()? < before)
 }
 
 /// Returns the end of the last chunk afterwards.

@@ -187,6 +187,24 @@ fn fully_allocated_pool_leaves_the_host_its_share_and_still_shrinks() {
 
 #[test]
 #[ignore = "needs root"]
+fn fully_allocated_pool_shrinks_on_a_full_disk() {
+    let (rig, volume) = Rig::scattered();
+    rig.leave_free(1);
+    // Each chunk that btrfs can still allocate gets a little data too.
+    sh(
+        &volume,
+        "n=0; while fallocate -l 4M junk-$n; do n=$((n + 1)); done; rm junk-*[1-9]; sync -f .",
+    );
+    let before = rig.file_size();
+
+    rig.settle();
+
+    assert!(rig.file_size() + 200 * MIB < before, "{before} to {}", rig.file_size());
+    rig.assert_intact(&volume);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn writer_that_fills_the_pool_during_a_shrink_leaves_it_intact() {
     let (rig, volume) = Rig::scattered();
     rig.leave_free(20);
