@@ -8,6 +8,7 @@
 //! Old entries are dropped only when a new one is added, so that every replica drops the same ones.
 
 pub(crate) mod entries;
+mod shares;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub const HISTORY_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Number of recent changes that are kept regardless of age, because a clock jump could expire all of them at
 /// once.
 pub const HISTORY_MIN_ENTRIES: usize = 1000;
-/// Limit for the memory of all entries, in bytes. The oldest are dropped first.
+/// Limit for the memory of all entries, in bytes. A deployer that fills it loses its own entries first.
 pub const HISTORY_MEMORY: usize = 16 << 20;
 /// Memory of an entry beside its texts and its object.
 const ENTRY: usize = 256;
@@ -106,19 +107,44 @@ impl History {
     }
 
     fn forget(&mut self, now: Timestamp) {
-        loop {
+        self.expire(now);
+        while self.memory > HISTORY_MEMORY {
+            self.make_room();
+        }
+    }
+
+    fn expire(&mut self, now: Timestamp) {
+        while self.changes.len() > HISTORY_MIN_ENTRIES {
             let oldest = self.changes.into_iter().next().map(|(key, change)| (*key, change.at));
             let Some((key, since)) = oldest else { return };
-            let is_old =
-                now.since(since) >= HISTORY_AGE && self.changes.len() > HISTORY_MIN_ENTRIES;
-            if !is_old && self.memory <= HISTORY_MEMORY {
+            if now.since(since) < HISTORY_AGE {
                 return;
             }
             if let Some(gone) = self.changes.remove(&key) {
-                self.memory -= memory(&gone);
-                self.sum.subtract(Sum::of(&canonical::past_change(&gone)));
+                self.subtract(&gone);
             }
         }
+    }
+
+    /// Drops some entries. The others get new keys, because [`Self::since`] stops at a gap.
+    fn make_room(&mut self) {
+        let changes = Vec::from_iter(self.iter().cloned());
+        let last_dropped = shares::last_dropped(&changes);
+        self.changes = Map::default();
+        self.next = 0;
+        for (position, change) in changes.into_iter().enumerate() {
+            if last_dropped.get(&change.object).is_some_and(|last| position <= *last) {
+                self.subtract(&change);
+            } else {
+                self.changes.insert(self.next, change);
+                self.next += 1;
+            }
+        }
+    }
+
+    fn subtract(&mut self, gone: &PastChange) {
+        self.memory -= memory(gone);
+        self.sum.subtract(Sum::of(&canonical::past_change(gone)));
     }
 }
 

@@ -154,6 +154,64 @@ fn the_history_has_a_limit_in_bytes() {
     assert!((HISTORY_MEMORY - (2 << 20)..=HISTORY_MEMORY).contains(&bytes), "{bytes}");
 }
 
+fn from_deployer(caller: &str) -> Change {
+    let origin = Origin { caller: caller.to_owned(), is_deployer: true, ..Origin::default() };
+    Change::Origin(Box::new(origin))
+}
+
+/// Writes more large specs than the history can hold. `origin` gets the number of each update.
+fn flood(world: &mut World, id: ServiceId, origin: impl Fn(u64) -> Change) {
+    for replicas in 0..20 {
+        let mut spec = scaled("flood", replicas);
+        spec.annotations.labels.insert("text".to_owned(), "a".repeat(1 << 20));
+        world.act(vec![origin(replicas), Change::UpdateService(id, Box::new(spec))]).unwrap();
+    }
+}
+
+#[test]
+fn flood_of_a_deployer_or_of_rollbacks_keeps_the_changes_of_others() {
+    for flooder in [from_deployer("eve"), from("")] {
+        let mut world = World::new();
+        let web = world.ids.draw();
+        let create = Change::CreateService(Box::new(service(web, scaled("web", 1))));
+        world.act(vec![from("ann"), create]).unwrap();
+        let update = Change::UpdateService(web, Box::new(scaled("web", 2)));
+        world.act(vec![from_deployer("bob"), update]).unwrap();
+        let before = summarize(&world);
+        let id = world.service("flood");
+
+        flood(&mut world, id, |_| flooder.clone());
+
+        let after = summarize(&world);
+        assert!(after.ends_with(&before), "{after:?}");
+        // An entry before a gap would seem to have made the dropped changes.
+        let of_flood = &after[..after.len() - before.len()];
+        assert!(of_flood.iter().all(|(_, old, new)| old.map(|it| it + 1) == *new), "{after:?}");
+        assert!((10..16).contains(&of_flood.len()), "{after:?}");
+        let view = world.view();
+        for entry in view.history() {
+            let change = entry.change;
+            assert_eq!(view.origin(change.index, change.object), Some(&change.origin));
+        }
+    }
+}
+
+#[test]
+fn flood_under_many_names_keeps_the_larger_changes_of_an_admin() {
+    let mut world = World::new();
+    let web = world.ids.draw();
+    let mut large = scaled("web", 1);
+    large.annotations.labels.insert("text".to_owned(), "a".repeat(2 << 20));
+    world.act(vec![from("ann"), Change::CreateService(Box::new(service(web, large)))]).unwrap();
+    world.act(vec![from("ann"), Change::RemoveService(web)]).unwrap();
+    let before = summarize(&world);
+    let id = world.service("flood");
+
+    flood(&mut world, id, |number| from_deployer(&format!("container {number}")));
+
+    assert!(summarize(&world).ends_with(&before));
+}
+
 #[test]
 fn a_level_without_a_history_has_none() {
     let mut world = World { level: 1, ..World::new() };
