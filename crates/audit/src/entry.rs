@@ -84,7 +84,7 @@ impl Outcome {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) at_ns: i64,
-    number: u64,
+    pub(crate) number: u64,
     pub(crate) caller: String,
     pub(crate) address: Option<IpAddr>,
     pub(crate) api: String,

@@ -72,6 +72,10 @@ impl Files {
         }
     }
 
+    pub(crate) const fn file_bytes(&self) -> u64 {
+        self.limits.file_bytes
+    }
+
     pub(crate) fn append(&mut self, group: &str, entry: &Entry) -> io::Result<()> {
         let group = group.replace('/', "_");
         let mut line = serde_json::to_vec(entry)?;

@@ -3,12 +3,14 @@
 //! A [`Record`] follows one call. It writes the entry before the call runs, and again with the outcome, so
 //! a killed daemon leaves a trace of its open calls. One thread writes the files (`writer`), and limits the
 //! entries of refused calls (`refusals`). Each caller has its own files, and the caller with the most bytes
-//! loses its oldest file first (`files`). [`AuditLog::read`] reports every such loss.
+//! loses its oldest file first (`files`). A caller's floods have separate files again (`bursts`).
+//! [`AuditLog::read`] reports every loss.
 //!
 //! The table of calls in `swarm-access` decides which calls get an entry, and what it names.
 
 #![warn(missing_docs)]
 
+mod bursts;
 mod entry;
 mod files;
 mod reader;

@@ -11,7 +11,7 @@ use tonic::codegen::Bytes;
 use tonic::codegen::http::{HeaderMap, Response};
 
 use super::*;
-use crate::entry::Entry;
+use crate::entry::{Entry, Outcome};
 use crate::files::Limits;
 use crate::refusals::{MAX_ENTRIES, PERIOD};
 use crate::writer::Line;
@@ -176,6 +176,52 @@ async fn full_log_deletes_entries_of_the_largest_caller_and_reports_it() {
     let [deleted] = all.deleted.as_slice() else { panic!("{:?}", all.deleted) };
     assert_eq!(deleted.group, "user-eve");
     assert_eq!(read_since(&log, Some(deleted.before_ns)).await.unwrap().deleted, []);
+}
+
+fn accepted(entry: Entry) -> Message {
+    Message::Accepted(Line { group: user("eve").group, entry })
+}
+
+#[tokio::test]
+async fn flood_keeps_the_earlier_entries_of_its_caller() {
+    for outcome in [Outcome::Failed, Outcome::Done] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut writer = Writer::new(Files::new(dir.path().to_owned(), SMALL), Arc::default());
+        let now = Instant::now();
+
+        for call in ["Exec"].into_iter().chain(["Flood"; 200]).chain(["Last"]) {
+            let mut entry = Entry::new(&user("eve"), call);
+            entry.outcome = outcome;
+            writer.handle(accepted(entry), now);
+        }
+
+        let all = on_disk(dir.path()).await.unwrap();
+        assert_eq!(all.entries.first().unwrap().call, "Exec");
+        assert_eq!(all.entries.last().unwrap().call, "Last");
+        let [deleted] = all.deleted.as_slice() else { panic!("{:?}", all.deleted) };
+        assert_eq!(deleted.group, "user-eve+bursts");
+    }
+}
+
+#[tokio::test]
+async fn call_that_outlasts_a_burst_has_its_outcome_and_later_calls_are_regular() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = Writer::new(Files::new(dir.path().to_owned(), SMALL), Arc::default());
+    let call = |name: &str| Entry::new(&user("eve"), name);
+    let start = Instant::now();
+    let later = start + bursts::PERIOD;
+    (0..10).for_each(|_| writer.handle(accepted(call("Call")), start));
+    let mut open = call("Long");
+    writer.handle(accepted(open.clone()), start);
+
+    open.outcome = Outcome::Done;
+    writer.handle(accepted(open), later);
+    writer.handle(accepted(call("Next")), later);
+
+    assert_eq!(outcomes(&on_disk(dir.path()).await.unwrap())[10..], ["Long done", "Next started"]);
+    let segments = files::list(dir.path()).unwrap();
+    let regular = segments.iter().rfind(|it| it.group == "user-eve").unwrap();
+    assert!(fs::read_to_string(&regular.path).unwrap().contains("Next"));
 }
 
 #[tokio::test]

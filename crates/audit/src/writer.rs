@@ -8,6 +8,7 @@ use std::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::BACKLOG;
+use crate::bursts::{self, Allowance};
 use crate::entry::Entry;
 use crate::files::Files;
 use crate::refusals::Refusals;
@@ -41,6 +42,7 @@ pub(crate) enum Message {
 pub(crate) struct Writer {
     files: Files,
     refusals: BTreeMap<String, Refusals>,
+    allowances: BTreeMap<String, Allowance>,
     lost: Arc<AtomicU64>,
     /// The calls that may run after the next sync.
     waiting: Vec<oneshot::Sender<bool>>,
@@ -48,7 +50,13 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) const fn new(files: Files, lost: Arc<AtomicU64>) -> Self {
-        Self { files, refusals: BTreeMap::new(), lost, waiting: Vec::new() }
+        Self {
+            files,
+            refusals: BTreeMap::new(),
+            allowances: BTreeMap::new(),
+            lost,
+            waiting: Vec::new(),
+        }
     }
 
     pub(crate) fn run(mut self, mut messages: mpsc::Receiver<Message>) {
@@ -82,20 +90,30 @@ impl Writer {
                 if self.refusals.get(&line.group).is_some_and(Refusals::is_full) {
                     let _ = reply.send(false);
                 } else {
-                    self.write(&line.group, &line.entry);
+                    self.write_call(&line, now);
                     self.waiting.push(reply);
                 }
             }
-            Message::Accepted(line) => self.write(&line.group, &line.entry),
+            Message::Accepted(line) => self.write_call(&line, now),
             Message::RefusedLate(line) => {
                 self.refusals_of(&line.group, now).count_entry();
-                self.write(&line.group, &line.entry);
+                self.write_call(&line, now);
             }
             Message::Refused(line) => self.refuse(line, now),
             Message::Flush(reply) => {
                 self.report_omitted(|_| true);
                 let _ = reply.send(());
             }
+        }
+    }
+
+    fn write_call(&mut self, line: &Line, now: Instant) {
+        let allowance =
+            self.allowances.entry(line.group.clone()).or_insert_with(|| Allowance::new(now));
+        if allowance.admit(&line.entry, self.files.file_bytes(), now) {
+            self.write(&line.group, &line.entry);
+        } else {
+            self.write(&bursts::files_of(&line.group), &line.entry);
         }
     }
 
