@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use swarm_proto::{field, v1};
-use swarm_types::host_access::build_host_access;
+use swarm_types::host_access::{HostAccess, build_host_access, host_access};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
+use swarm_types::text::grammar;
 use swarm_types::{NodeId, Object, Stacks};
 
 use crate::denied::{ADMIN, Grant};
@@ -183,12 +185,25 @@ pub(crate) fn build(cx: &Context<'_>, request: &v1::BuildRequest) -> Checked {
     cx.state()?;
     cx.authorize(Action::Build)?;
     cx.authorize(Action::Change(&options.stack))?;
-    if let Some(access) = build_host_access(&options.network) {
+    if let Some(access) = host_access_of_build(options)? {
         return Err(cx
             .caller
             .deny(format!("give a build host access ({})", access.setting), ADMIN));
     }
     Ok(())
+}
+
+/// The first setting of a build that a deployer's service could not have either.
+fn host_access_of_build(options: &v1::BuildOptions) -> Result<Option<HostAccess>, Denied> {
+    // BuildKit reads the limits as CSV, so a text that we cannot parse could hide a second limit.
+    let ulimits: Result<Vec<_>, _> = options.ulimits.iter().map(|it| grammar::ulimit(it)).collect();
+    let ulimits = ulimits.map_err(|_| {
+        Denied::unreadable("a ulimit of the build is invalid; expected NAME=SOFT[:HARD]")
+    })?;
+    let container = ContainerSpec { ulimits, ..ContainerSpec::default() };
+    let runtime = TaskRuntime::Container(Box::new(container));
+    let step = TaskSpec { runtime, ..TaskSpec::default() };
+    Ok(build_host_access(&options.network).or(host_access(&step).into_iter().next()))
 }
 
 fn no_header() -> Denied {
@@ -261,5 +276,35 @@ pub(crate) fn infer_external(cx: &Context<'_>, object: Option<&mut v1::Annotatio
     infer_stack(cx, Some(object));
     if object.labels.contains_key(NAMESPACE_LABEL) {
         object.labels.entry(EXTERNAL_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn setting(network: &str, ulimits: &[&str]) -> Result<Option<String>, Denied> {
+        let ulimits = ulimits.iter().map(|it| (*it).to_owned()).collect();
+        let options =
+            v1::BuildOptions { network: network.to_owned(), ulimits, ..Default::default() };
+        Ok(host_access_of_build(&options)?.map(|it| it.setting))
+    }
+
+    #[test]
+    fn build_has_host_access_by_the_same_ulimits_as_a_service() {
+        for name in ["rtprio", "nice", "rttime"] {
+            let limit = format!("{name}=9:9");
+
+            assert_eq!(setting("", &["nofile=1:2", &limit]), Ok(Some(format!("ulimits {name}"))));
+        }
+        assert_eq!(setting("", &["nofile=1:2", "memlock=-1:-1"]), Ok(None));
+        assert_eq!(setting("host", &[]), Ok(Some("network host".to_owned())));
+    }
+
+    #[test]
+    fn ulimit_of_a_build_cannot_hide_another_one() {
+        for text in ["nofile=1:2,rtprio=9:9", "nofile=1,nice=9", "\"rtprio=9\"", "RTPRIO=9"] {
+            assert!(setting("", &[text]).is_err(), "{text}");
+        }
     }
 }
