@@ -23,7 +23,7 @@ pub enum Target {
     /// The moment whose id begins with this. A periodic snapshot or a backup may cover only one group, so
     /// the other volumes go back to its time.
     Id(String),
-    /// The last restore point of this revision, or else the one before the last release.
+    /// The last restore point of this revision, or else the one before the last release that changed something.
     BeforeRelease(Option<u64>),
 }
 
@@ -185,6 +185,9 @@ impl Timeline {
         if let (Target::BeforeRelease(_), Some(point)) = (target, goal.named) {
             choice.warnings.extend(self.failure_before(point));
             choice.warnings.extend(self.point_before(point));
+            if *target == Target::BeforeRelease(None) {
+                choice.warnings.extend(self.repeat_after(point));
+            }
         }
         Ok(choice)
     }

@@ -100,6 +100,9 @@ impl Client {
             if let (Subject::Stack(stack), Target::BeforeRelease(_)) = (subject, target) {
                 let deployments = self.deployments(stack, Consistency::Linearizable).await?;
                 timeline.deployments = deployments.value;
+                let rows = self.services(Consistency::Linearizable).await?.value;
+                let services = Vec::from_iter(rows.into_iter().map(|row| row.service));
+                timeline.find_repeats(&services);
             }
             let names = timeline.repositories_for(target, node);
             self.add_backups_of(&names, &mut timeline, node).await?;
@@ -203,6 +206,7 @@ impl Timeline {
             states: Vec::new(),
             gaps: Vec::new(),
             deployments: Vec::new(),
+            repeats: BTreeSet::new(),
         };
         if let Subject::Volume(name) = subject {
             // The repository outlives the volume.

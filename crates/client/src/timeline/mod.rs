@@ -15,7 +15,7 @@ mod state;
 mod tests;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use swarm_types::history::SnapshotReason;
@@ -71,6 +71,8 @@ pub struct Timeline {
     pub gaps: Vec<Gap>,
     /// The deployments of a stack. Only read for [`Target::BeforeRelease`].
     pub deployments: Vec<DeploymentView>,
+    /// The revisions among them that changed nothing, and only ran something again.
+    pub repeats: BTreeSet<u64>,
 }
 
 /// What a choice needs to know about a volume. A removed volume has the default.

@@ -3,13 +3,45 @@
 //! The target of a plain rollback would be wrong here. It skips releases that only ran a migration, and
 //! after a failed release it may be a revision whose last restore point is days old.
 
+use swarm_types::Service;
 use swarm_types::history::SnapshotReason;
-use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_types::object::deployment::{DeployAction, DeploymentState, DeploymentView, ServiceView};
+use swarm_types::object::revision::RevisionKind;
 use swarm_types::text::{human_duration, short_id};
 
 use super::{RestoreError, SavedState, StateKind, Timeline};
 
+/// Whether the deployment left the service's spec alone, or only made its tasks run again.
+fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[Service]) -> bool {
+    match entry.action {
+        DeployAction::Keep | DeployAction::Await => true,
+        DeployAction::Create | DeployAction::Remove => false,
+        DeployAction::Update => services
+            .iter()
+            .filter(|it| it.spec.annotations.name == entry.name)
+            .flat_map(|it| &it.revisions)
+            .any(|it| it.index == deployment.index && it.kind == RevisionKind::Restart),
+    }
+}
+
 impl Timeline {
+    /// Fills in [`Self::repeats`]. `swarm up` runs migrations again, so it records a revision even for
+    /// unchanged files.
+    pub(super) fn find_repeats(&mut self, services: &[Service]) {
+        for deployment in self.deployments.iter().filter(|it| !it.is_rollback) {
+            // After a rollback, the same files bring the undone migration back.
+            let follows_deploy = self
+                .deployments
+                .iter()
+                .any(|it| it.revision + 1 == deployment.revision && !it.is_rollback);
+            if follows_deploy
+                && deployment.services.iter().all(|it| is_unchanged(it, deployment, services))
+            {
+                self.repeats.insert(deployment.revision);
+            }
+        }
+    }
+
     /// A state of the last restore point of that revision, or else of the one before the last release.
     pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, RestoreError> {
         let points = self.states.iter();
@@ -38,7 +70,7 @@ impl Timeline {
         Ok(point)
     }
 
-    /// A rollback is no release: after a plain one, the user still means the data before the bad release.
+    /// Rollbacks and repeats are no releases: after them, the user still means the data before the bad release.
     fn precedes_last_release(&self, point: &SavedState) -> bool {
         if self.volumes.get(&point.volume).is_some_and(|it| it.lacks_last_point) {
             return false;
@@ -47,7 +79,11 @@ impl Timeline {
             // `docker stack deploy` records no deployments.
             return self.deployments.is_empty() && point.revision.is_none();
         };
-        let mut later = self.deployments.iter().filter(|it| it.revision > own.revision);
+        let later = self.deployments.iter().filter(|it| it.revision > own.revision);
+        let mut later = later.filter(|it| !self.repeats.contains(&it.revision));
+        if self.repeats.contains(&(own.revision + 1)) && later.clone().all(|it| it.is_rollback) {
+            return false;
+        }
         later.all(|it| {
             if it.revision == own.revision + 1 {
                 !it.is_rollback
@@ -56,6 +92,17 @@ impl Timeline {
                 it.is_rollback || it.created_at <= point.from
             }
         })
+    }
+
+    /// Warns that the point is also before the last repeat, whose run of a migration may be the mistake.
+    pub(super) fn repeat_after(&self, point: &SavedState) -> Option<String> {
+        let own = self.deployment_of(point)?.revision;
+        let repeat = self.repeats.last().copied().filter(|it| *it > own + 1)?;
+        Some(format!(
+            "revision {repeat} changed nothing, so the release before it is undone too; to undo \
+             only what revision {repeat} ran again, use --revision {}",
+            repeat - 1
+        ))
     }
 
     /// Warns of an earlier point that may be the one before the mistake. Each change of a single service

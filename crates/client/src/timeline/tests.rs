@@ -4,6 +4,8 @@ use std::time::Duration;
 use swarm_types::history::SnapshotReason::{self, Periodic, Release, Removed, Replaced};
 use swarm_types::history::StackRevision;
 use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
+use swarm_types::object::deployment::{DeployAction, RolloutState, ServiceView};
+use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::{IdSource, VolumeId};
 
 use super::*;
@@ -273,6 +275,60 @@ fn rollback_takes_the_point_before_the_last_release() {
         assert_eq!(chosen(&timeline, &last), expected, "{outcomes:?}");
         assert_eq!(timeline.choose(&last, None).unwrap().warnings.len(), warnings);
         assert_eq!(chosen(&timeline, &Target::BeforeRelease(Some(1))), "db@10");
+    }
+}
+
+/// Each revision updates only a migration, with a change of that kind.
+fn migrated(kinds: &[RevisionKind]) -> Timeline {
+    let is_deploy = |kind: &RevisionKind| (*kind != RevisionKind::Rollback).then_some(Completed);
+    let mut timeline = released(&Vec::from_iter(kinds.iter().map(is_deploy)));
+    let mut migrate = fixture::service(1);
+    migrate.spec.annotations.name = "migrate".to_owned();
+    for (deployment, &kind) in timeline.deployments.iter_mut().zip(kinds) {
+        deployment.index = deployment.revision * 100;
+        deployment.services.push(ServiceView {
+            name: "migrate".to_owned(),
+            action: DeployAction::Update,
+            state: RolloutState::Healthy,
+            is_irreversible: true,
+            is_job: true,
+            old_image: "app".to_owned(),
+            new_image: "app".to_owned(),
+            old_commit: None,
+            new_commit: None,
+            serving: 0,
+            ready: 1,
+            desired: 1,
+            waits_for: None,
+            warning: String::new(),
+        });
+        migrate.revisions.push(Revision { kind, index: deployment.index, ..Revision::default() });
+    }
+    timeline.find_repeats(&[migrate]);
+    timeline
+}
+
+#[test]
+fn rollback_skips_deploys_that_changed_nothing() {
+    let new = RevisionKind::Release;
+    let same = RevisionKind::Restart;
+    let back = RevisionKind::Rollback;
+    for (kinds, expected, advice) in [
+        ([new, new, new, same], "db@20", Some("--revision 3")),
+        ([new, new, same, same], "db@10", Some("--revision 3")),
+        ([new, new, same, back], "db@10", Some("--revision 2")),
+        ([new, new, same, new], "db@30", None),
+        ([new, new, back, same], "db@30", None),
+        ([new, new, new, RevisionKind::Rotation], "db@30", None),
+    ] {
+        let timeline = migrated(&kinds);
+        let last = Target::BeforeRelease(None);
+
+        let warnings = timeline.choose(&last, None).unwrap().warnings.concat();
+
+        assert_eq!(chosen(&timeline, &last), expected, "{kinds:?}");
+        assert!(advice.map_or(warnings.is_empty(), |it| warnings.ends_with(it)), "{warnings}");
+        assert_eq!(chosen(&timeline, &Target::BeforeRelease(Some(3))), "db@30");
     }
 }
 
