@@ -94,10 +94,16 @@ pub fn failures(deployment: &DeploymentView) -> Vec<String> {
     if deployment.offers_data_rollback {
         lines.push(format!(
             "to return code and data to before this release, run `swarm stack rollback --data {}`",
-            deployment.stack
+            rollback_arguments(&deployment.stack, deployment.revision.saturating_sub(1))
         ));
     }
     lines
+}
+
+/// With its revision, a printed rollback still means the same after another deploy. 0 is the state that no
+/// deployment recorded.
+fn rollback_arguments(stack: &str, revision: u64) -> String {
+    if revision == 0 { stack.to_owned() } else { format!("--revision {revision} {stack}") }
 }
 
 fn not_undone(service: &ServiceView) -> Option<String> {
@@ -151,7 +157,8 @@ fn last_line(deployment: &DeploymentView) -> String {
             let retained = Vec::from_iter(retained.map(|it| it.name.as_str())).join(", ");
             format!(
                 "{subject} failed and was not rolled back for {retained}: see {inspect}. If the \
-                 earlier image can read what the new one wrote, run `swarm stack rollback {stack}`"
+                 earlier image can read what the new one wrote, run `swarm stack rollback {}`",
+                rollback_arguments(stack, deployment.target_revision)
             )
         }
         DeploymentState::RolledBack => {
@@ -181,7 +188,7 @@ fn failed(deployment: &DeploymentView, inspect: &str) -> String {
     format!(
         " failed{and}. Its services may run mixed versions: see {inspect}, and deploy again or run \
          `swarm stack rollback {}`",
-        deployment.stack
+        rollback_arguments(&deployment.stack, deployment.target_revision)
     )
 }
 
@@ -406,6 +413,23 @@ mod tests {
              app`. If the earlier image can read what the new one wrote, run `swarm stack rollback shop`",
         ];
         assert_eq!(result(&failed), expected);
+    }
+
+    #[test]
+    fn printed_rollbacks_name_their_revision() {
+        for state in [DeploymentState::Failed, DeploymentState::NotRolledBack] {
+            let mut failed = deployment(state, Vec::new());
+            failed.target_revision = 5;
+            failed.offers_data_rollback = true;
+
+            let lines = result(&failed);
+
+            assert!(
+                lines[0].ends_with("`swarm stack rollback --data --revision 7 shop`"),
+                "{lines:?}"
+            );
+            assert!(lines[1].ends_with("`swarm stack rollback --revision 5 shop`"), "{lines:?}");
+        }
     }
 
     fn failure_of(service: &str, is_of_rollback: bool) -> DeploymentFailure {

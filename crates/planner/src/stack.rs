@@ -12,6 +12,26 @@ pub(crate) fn newest<'v>(view: &'v Snapshot, stack: &str) -> Option<&'v Deployme
     view.deployments_of(stack).last().map(Arc::as_ref)
 }
 
+/// The last completed revision in which a service had the image of `spec`.
+pub(crate) fn revision_with_image(view: &Snapshot, stack: &str, spec: &ServiceSpec) -> Option<u64> {
+    let with_image = view.deployments_of(stack).filter(|deployment| {
+        let entry = deployment.service(&spec.annotations.name);
+        let own = entry.and_then(|(it, _)| it.spec.as_ref());
+        deployment.status.state == DeploymentState::Completed
+            && own.is_some_and(|it| it.image() == spec.image())
+    });
+    with_image.map(|it| it.revision).max()
+}
+
+/// The arguments of a printed `swarm stack rollback`. With its revision, the command still means the same
+/// after another deploy.
+pub(crate) fn rollback_arguments(stack: &str, revision: Option<u64>) -> String {
+    match revision {
+        Some(revision) => format!("--revision {revision} {stack}"),
+        None => stack.to_owned(),
+    }
+}
+
 /// Whether the tasks of the service are those of `spec`, apart from forced restarts and from rotated
 /// secrets and configs.
 pub(crate) fn is_same_release(service: &Service, spec: &ServiceSpec) -> bool {

@@ -50,15 +50,15 @@ impl Timeline {
             Some(number) => self.deployment_of(point).is_some_and(|it| it.revision == number),
             None => self.precedes_last_release(point),
         });
-        let point =
-            wanted.max_by_key(|it| it.until).ok_or_else(|| RestoreError::NoRestorePoint {
-                subject: self.subject.clone(),
-                which: match revision {
-                    Some(number) => format!("of revision {number}"),
-                    None => "from before its last release".to_owned(),
-                },
-                gaps: self.gaps.clone(),
-            })?;
+        let point = wanted.max_by_key(|it| it.until).or_else(|| self.shared_point(revision?));
+        let point = point.ok_or_else(|| RestoreError::NoRestorePoint {
+            subject: self.subject.clone(),
+            which: match revision {
+                Some(number) => format!("of revision {number}"),
+                None => "from before its last release".to_owned(),
+            },
+            gaps: self.gaps.clone(),
+        })?;
         // A repeated command must not set aside all that was written since the first one.
         let mut later = self.states.iter().filter(|it| it.from > point.until);
         if revision.is_none()
@@ -68,6 +68,18 @@ impl Timeline {
             return Err(RestoreError::RestoredSince { stack: point.stack.clone(), id });
         }
         Ok(point)
+    }
+
+    /// The point before the release after `revision`, if that release was written while an earlier point was
+    /// pending. `revision` then has no point of its own.
+    fn shared_point(&self, revision: u64) -> Option<&SavedState> {
+        let next = self.deployments.iter().find(|it| it.revision == revision.saturating_add(1))?;
+        let shared = self.states.iter().filter(|point| {
+            point.kind == StateKind::History(SnapshotReason::Release)
+                && next.created_at <= point.from
+                && self.deployment_of(point).is_some_and(|it| it.revision < revision)
+        });
+        shared.max_by_key(|it| it.until)
     }
 
     /// Rollbacks and repeats are no releases: after them, the user still means the data before the bad release.

@@ -359,8 +359,10 @@ fn rollback_is_refused_after_a_failed_point_or_a_restore() {
 fn rollback_finds_a_point_that_two_releases_share() {
     let mut timeline = released(&[Some(Completed); 3]);
     timeline.states.pop();
+    assert!(timeline.choose(&Target::BeforeRelease(Some(2)), None).is_err());
     timeline.deployments[2].created_at = Timestamp(10);
 
+    assert_eq!(chosen(&timeline, &Target::BeforeRelease(Some(2))), "db@10");
     assert_eq!(chosen(&timeline, &Target::BeforeRelease(None)), "db@10");
 }
 

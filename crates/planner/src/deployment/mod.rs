@@ -24,7 +24,7 @@ mod later_changes;
 mod moved_tags;
 mod objects;
 mod partial;
-mod previous;
+pub(crate) mod previous;
 mod release;
 mod renames;
 mod replaced_binds;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_state::Snapshot;
 use swarm_types::Deployment;
 use swarm_types::object::deployment::{DeployedService, DeploymentState};
 use swarm_types::spec::service::ServiceSpec;
@@ -34,6 +35,14 @@ pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployme
         ));
     }
     Ok(other.or(newest))
+}
+
+/// The revision that undoes a failed deployment; `None` if no earlier one has completed.
+pub(crate) fn before_failure(view: &Snapshot, failed: &Deployment) -> Option<u64> {
+    let mut all: Vec<&Deployment> =
+        view.deployments_of(failed.stack()).map(AsRef::as_ref).collect();
+    all.retain(|it| it.revision <= failed.revision);
+    revision(&all).ok().flatten().map(|it| it.revision)
 }
 
 fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {

@@ -14,7 +14,7 @@ use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
 use super::restore::offers_data_rollback;
-use super::service_of;
+use super::{previous, service_of};
 use crate::one_shot::is_undone;
 use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, newest, services_of};
@@ -41,7 +41,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         build_commits: commits.into_iter().collect(),
         is_first: deployment.is_first,
         is_rollback: deployment.is_rollback,
-        target_revision: deployment.target_revision,
+        target_revision: target_revision(view, deployment),
         index: deployment.meta.spec_version,
         created_at: deployment.meta.wall_created_at(),
         state: deployment.status.state,
@@ -53,6 +53,16 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         drifted_services: drifted_services(view, deployment),
         stopped_services: stopped_services(view, deployment),
         lost_images: Vec::new(),
+    }
+}
+
+/// For a release that has failed and is still in place, this is the target of the rollback that would undo it.
+fn target_revision(view: &Snapshot, deployment: &Deployment) -> u64 {
+    match deployment.status.state {
+        DeploymentState::Failed | DeploymentState::NotRolledBack if !deployment.is_rollback => {
+            previous::before_failure(view, deployment).unwrap_or_default()
+        }
+        _ => deployment.target_revision,
     }
 }
 

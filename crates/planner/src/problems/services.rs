@@ -20,6 +20,7 @@ use super::wording::{
 };
 use super::{nodes, proxy, volumes};
 use crate::deployment::jobs::cancellation;
+use crate::deployment::previous;
 use crate::deployment::restore::offers_data_rollback;
 use crate::node_names::node_name;
 use crate::one_shot::is_undone;
@@ -27,7 +28,7 @@ use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::slots::eligibility::no_suitable_node;
 use crate::slots::{Obstacle, ServiceSlots, granted};
-use crate::stack::newest;
+use crate::stack::{newest, rollback_arguments};
 use crate::volumes::folders;
 use crate::{VolumeState, VolumeStatus, route_status};
 
@@ -375,8 +376,10 @@ fn failed_deployment(
         let failure = DeploymentFailure { fault: without_output(&it.fault), ..it.clone() };
         text += &format!("; {failure}");
     }
+    let target = || rollback_arguments(stack, previous::before_failure(view, deployment));
     let advice = if offers_data_rollback(view, deployment) {
-        format!("deploy a fix, or return code and data with `swarm stack rollback --data {stack}`")
+        let before = rollback_arguments(stack, revision.checked_sub(1).filter(|it| *it > 0));
+        format!("deploy a fix, or return code and data with `swarm stack rollback --data {before}`")
     } else if status.state == DeploymentState::RolledBack
         || deployment.is_first
         || deployment.is_rollback
@@ -388,10 +391,11 @@ fn failed_deployment(
     {
         format!(
             "deploy a fix; or, if the earlier image can read what the new one wrote, run `swarm stack \
-             rollback {stack}`"
+             rollback {}`",
+            target()
         )
     } else {
-        format!("roll back with `swarm stack rollback {stack}`, or deploy a fix")
+        format!("roll back with `swarm stack rollback {}`, or deploy a fix", target())
     };
     let candidates = failure.map(|it| service_key(&it.service));
     let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);

@@ -15,6 +15,7 @@ use super::history::period;
 use super::writers::{Data, written};
 use crate::known_image::{has_data_path, known_image};
 use crate::mounts::{Mounter, was_created_with_options};
+use crate::stack::{revision_with_image, rollback_arguments};
 
 /// The volume that refuses the image of a task, with its record of the newer image.
 pub(crate) fn refusal<'v>(
@@ -249,7 +250,8 @@ pub(crate) fn return_warning(
     let stack = &volume.stack;
     let advice = match volume.activity.last_backup {
         _ if !stack.is_empty() && period(view, volume).is_some() => {
-            format!(": `swarm stack rollback --data {stack}` returns code and data together")
+            let target = rollback_arguments(stack, revision_with_image(view, stack, earlier));
+            format!(": `swarm stack rollback --data {target}` returns code and data together")
         }
         Some(_) => format!(
             ": if the service cannot read that, restore a backup with `swarm volume restore \

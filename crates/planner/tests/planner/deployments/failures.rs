@@ -258,7 +258,8 @@ fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
     assert_eq!(rig.service("worker").spec.image(), "worker:crash");
     let problem = rig.world.problems().into_iter().find(|it| it.key == "stack/s").unwrap();
     assert!(problem.text.contains("; not rolled back: port '80'"), "{problem:?}");
-    assert!(problem.advice.contains("`swarm stack rollback s`"), "{problem:?}");
+    assert!(problem.advice.contains("`swarm stack rollback --revision 1 s`"), "{problem:?}");
+    assert_eq!(rig.newest().target_revision, 1);
 }
 
 #[test]
