@@ -136,7 +136,7 @@ class Timeline(PageTest):
         shoot(page, "restore-time")
         page.get_by_role("button", name="Next").click()
 
-        expect(page.get_by_role("dialog")).to_contain_text("JST")
+        expect(page.get_by_role("dialog")).to_contain_text("+09:00")
         self.confirm(page, "old good")
 
     def test_other_users_and_other_plans_are_refused(self):

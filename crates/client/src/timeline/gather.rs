@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Chooses a state for each volume, as [`Timeline::choose`]. Reads only the repositories of volumes
-    /// that the history doesn't cover.
+    /// that the history doesn't cover. A time that lists show for a snapshot selects that snapshot.
     ///
     /// # Errors
     ///
@@ -104,9 +104,11 @@ impl Client {
                 let services = Vec::from_iter(rows.into_iter().map(|row| row.service));
                 timeline.find_repeats(&services);
             }
-            let names = timeline.repositories_for(target, node);
+            let listed = timeline.listed_target(target);
+            let names = timeline.repositories_for(listed.as_ref().unwrap_or(target), node);
             self.add_backups_of(&names, &mut timeline, node).await?;
-            timeline.choose(target, node)
+            let listed = listed.or_else(|| timeline.listed_target(target));
+            timeline.choose(listed.as_ref().unwrap_or(target), node)
         })
     }
 

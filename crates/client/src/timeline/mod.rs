@@ -7,6 +7,7 @@
 mod choice;
 mod error;
 mod gather;
+mod listed;
 mod plan;
 mod release;
 mod space;

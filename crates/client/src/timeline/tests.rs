@@ -102,6 +102,38 @@ fn time_selects_the_newest_state_that_was_complete_by_then() {
 }
 
 #[test]
+fn listed_time_selects_its_snapshot() {
+    let from = 20 * SECOND + 7;
+    let slow = SavedState { until: Timestamp(22 * SECOND), ..backup("db", from) };
+    let old = SavedState { kind: StateKind::OldCopy, ..periodic("db", from) };
+    let history = [Periodic, Release, Replaced, Removed].map(|it| snapshot("db", from, it));
+    for state in history.into_iter().chain([slow, old]) {
+        let timeline = shop(&[periodic("db", 10 * SECOND), state.clone()]);
+
+        for time in [20 * SECOND, from] {
+            let target = timeline.listed_target(&at(time)).unwrap();
+
+            assert_eq!(chosen(&timeline, &target), format!("db@{from}"), "{state}");
+        }
+        for time in [19 * SECOND, from - 1, 21 * SECOND] {
+            assert_eq!(timeline.listed_target(&at(time)), None, "{state}");
+        }
+    }
+}
+
+#[test]
+fn listed_time_covers_all_groups_but_not_a_node_that_was_cut_off() {
+    let from = 20 * SECOND;
+    let groups = shop(&[periodic("db", from + 3), periodic("files", from + 9)]);
+    let new = SavedState { generation: Some((VolumeId::MIN, 2)), ..periodic("db", 15) };
+    let cut_off = shop(&[on_standby(new), periodic("db", from + 3)]);
+    let choose = |it: &Timeline| chosen(it, &it.listed_target(&at(from)).unwrap());
+
+    assert_eq!(choose(&groups), format!("db@{} files@{}", from + 3, from + 9));
+    assert_eq!(choose(&cut_off), "db@15");
+}
+
+#[test]
 fn time_skips_dumps_old_copies_and_backups_of_another_stack() {
     let mut dump = backup("db", 6);
     dump.backup.as_mut().unwrap().path = "dumps".to_owned();

@@ -119,7 +119,9 @@ pub fn with_zone(at: Timestamp) -> String {
     format_in(at, &TimeZone::system())
 }
 
-fn format_in(at: Timestamp, zone: &TimeZone) -> String {
+/// As [`with_zone`], in that zone.
+#[must_use]
+pub fn format_in(at: Timestamp, zone: &TimeZone) -> String {
     let time = jiff::Timestamp::from_nanosecond(i128::from(at.0)).unwrap_or_default();
     let text = time.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%:z").to_string();
     text.replace("+00:00", " UTC")

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use swarm_client::Client;
 use swarm_client::timeline::{RestoreError, RestoreOptions, RestorePlan, Target};
 use swarm_crypto::ca::token_hash;
+use swarm_docker_json::view::moment;
 use swarm_types::Timestamp;
 
 use super::{Question, Refusal, Request, Write};
@@ -59,10 +60,7 @@ fn version(plan: &RestorePlan) -> u64 {
 /// Times are in UTC if this host doesn't know the `zone`.
 pub(super) fn render(plan: &RestorePlan, zone: Option<&str>) -> Markup {
     let zone = zone.and_then(|it| TimeZone::get(it).ok()).unwrap_or(TimeZone::UTC);
-    let rows = plan.rows(&|at: Timestamp| {
-        let at = jiff::Timestamp::from_nanosecond(i128::from(at.0)).unwrap_or_default();
-        at.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
-    });
+    let rows = plan.rows(&|at: Timestamp| moment::format_in(at, &zone));
     let undo = plan.undo_command();
     html! {
         dl.settings.plan {
