@@ -66,7 +66,8 @@ pub struct RestoreOutcome {
     pub objects: Vec<PlannedObject>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
-    /// How long all of the replaced state is kept; `None` if it stays until a user removes it.
+    /// The shortest history period of the replaced state, which nodes extend to a day; `None` if that state
+    /// stays until a user removes it.
     pub kept_for: Option<Duration>,
     /// For [`WriteMode::IfVersion`].
     pub stack_version: u64,

@@ -10,6 +10,7 @@ mod gather;
 mod listed;
 mod plan;
 mod release;
+mod set_aside;
 mod space;
 mod state;
 #[cfg(test)]
@@ -27,6 +28,7 @@ pub use choice::{Choice, Target, Unchanged, UnchangedReason};
 pub use error::RestoreError;
 pub use gather::Backups;
 pub use plan::{RestoreOptions, RestorePlan};
+pub use set_aside::{set_aside_period, set_aside_text};
 pub use space::space_warnings;
 pub use state::{SavedState, StateKind};
 

@@ -9,7 +9,8 @@ use swarm_types::text::{human_duration, short_id};
 use swarm_types::{Node, NodeId, RequestId, Timestamp};
 
 use super::{
-    Choice, RestoreError, SavedState, StateKind, Subject, Target, UnchangedReason, space_warnings,
+    Choice, RestoreError, SavedState, StateKind, Subject, Target, UnchangedReason, set_aside_text,
+    space_warnings,
 };
 use crate::{
     Client, ClientError, Consistency, RestoreOutcome, RestoreStack, StartedOperation, WriteMode,
@@ -88,12 +89,7 @@ impl RestorePlan {
             rows.extend((!names.is_empty()).then(|| (verb, names.join(", "))));
         }
         if let Some(command) = self.undo_command() {
-            let kept = match self.outcome.kept_for {
-                Some(period) => format!("for {}", human_duration(period).to_lowercase()),
-                None => "until you remove the old copies".to_owned(),
-            };
-            let text = format!("all later writes to the restored volumes, and keeps them {kept}");
-            rows.push(("sets aside", text));
+            rows.push(("sets aside", set_aside_text(self.outcome.kept_for)));
             rows.push(("to undo", command));
         }
         rows

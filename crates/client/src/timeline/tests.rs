@@ -465,3 +465,16 @@ fn stack_has_its_own_volumes_and_names_the_external_ones() {
     assert!(found["wal"].has_history && !found["shared"].has_history);
     assert_eq!(found["shared"].exclusion, Some(UnchangedReason::External));
 }
+
+#[test]
+fn plan_keeps_later_writes_for_at_least_a_day() {
+    for (seconds, expected) in [
+        (Some(60), "for 24 hours"),
+        (Some(7 * 24 * 3600), "for 7 days"),
+        (None, "until you remove the old copies"),
+    ] {
+        let text = set_aside_text(seconds.map(Duration::from_secs));
+
+        assert!(text.ends_with(expected), "{text}");
+    }
+}

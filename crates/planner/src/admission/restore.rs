@@ -48,7 +48,8 @@ pub struct StackRestorePlan {
     pub rollback: DeployPlan,
     /// The revision that will run; `None` if no deployment has recorded those specs.
     pub revision: Option<u64>,
-    /// How long all of the replaced state is kept; `None` if it stays until a user removes it.
+    /// The shortest history period of the replaced state, which nodes extend to a day; `None` if that state
+    /// stays until a user removes it.
     pub kept_for: Option<Duration>,
 }
 

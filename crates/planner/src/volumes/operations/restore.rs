@@ -215,7 +215,7 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
     Ok(())
 }
 
-/// How long the history keeps the copy that a restore replaces now; `None` if it stays an old copy. The copy
+/// The period of the history that a replaced copy joins now; `None` if it stays an old copy. The copy
 /// on a lost node stays, because that node may return after the period, with writes that nobody has seen.
 pub(crate) fn kept_for(view: &Snapshot, volume: &Volume) -> Option<Duration> {
     period(view, volume).filter(|_| is_pooled(view, volume) && is_readable(view, volume))

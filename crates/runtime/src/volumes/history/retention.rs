@@ -15,6 +15,9 @@ const DAY: u64 = 24 * HOUR;
 /// one before, so all nodes and all volumes of a group keep the same snapshots, whenever they thin.
 const STEPS: [(u64, u64); 4] =
     [(HOUR, 10 * MINUTE), (6 * HOUR, HOUR), (2 * DAY, 6 * HOUR), (14 * DAY, DAY)];
+/// What a restore has set aside exists nowhere else, so it outlasts a shorter period. The plan of a restore
+/// promises this time.
+const MIN_SET_ASIDE: Duration = Duration::from_secs(DAY);
 /// Maximum number of a volume's snapshots with the same reason.
 pub(super) const MAX_PER_REASON: usize = 500;
 /// If the wall clock jumps ahead by more than this, expiry ignores it for [`JUMP_GRACE`].
@@ -91,7 +94,8 @@ pub(super) fn expired(
     let mut previous = BTreeMap::new();
     for snapshot in all {
         let age = now.since(snapshot.taken_at);
-        if age > period {
+        let limit = if snapshot.reason == Replaced { period.max(MIN_SET_ASIDE) } else { period };
+        if age > limit {
             expired.insert(snapshot.id);
         } else if snapshot.reason == Periodic {
             // After a failover, two generations can cover the same time.

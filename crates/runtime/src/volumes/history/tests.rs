@@ -77,6 +77,16 @@ fn day_keeps_minutes_then_ten_minutes_then_hours_however_often_it_is_thinned() {
 }
 
 #[test]
+fn state_that_a_restore_set_aside_stays_for_a_day_despite_a_shorter_period() {
+    let all = [taken(Release, 1), taken(Replaced, 1), taken(Periodic, 2)];
+    let stays = |period, now| !expired(&all, period, minute(now)).contains(&all[1].id);
+
+    assert_eq!(expired(&all, MINUTE, minute(10)).len(), 2);
+    assert!(stays(MINUTE, 1441) && !stays(MINUTE, 1442));
+    assert!(stays(DAY * 2, 2881) && !stays(DAY * 2, 2882));
+}
+
+#[test]
 fn restore_points_and_other_generations_are_not_thinned_but_expire() {
     let mut all =
         Vec::from([Release, Periodic, Release, Manual, Replaced, Removed].map(|it| taken(it, 1)));

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use swarm_client::timeline::{
-    Backups, RestoreError, SavedState, Subject, Target, Timeline, space_warnings,
+    Backups, RestoreError, SavedState, Subject, Target, Timeline, set_aside_period, set_aside_text,
+    space_warnings,
 };
 use swarm_client::{Client, ClusterVolume, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
@@ -135,7 +137,8 @@ pub(super) async fn restore(
     if replaces_data {
         // A later restore would get another id.
         let id = if prompt::can_confirm(args.yes) { plan.id.as_str() } else { "ID" };
-        print_plan(&wanted, id, &volumes, &source, out)?;
+        let period = volumes.iter().filter_map(|it| set_aside_period(&cluster.nodes, it)).min();
+        print_plan(&wanted, id, &volumes, &source, period, out)?;
         let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name()));
         out.warn_once(&space_warnings(&cluster.nodes, node, &names, short_id(id)));
     } else {
@@ -156,6 +159,7 @@ fn print_plan(
     id: &str,
     volumes: &[&ClusterVolume],
     source: &str,
+    history_period: Option<Duration>,
     out: &mut Printer,
 ) -> io::Result<()> {
     let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name())).join(", ");
@@ -165,7 +169,7 @@ fn print_plan(
     if !services.is_empty() {
         rows.push(("restarts", format!("service {services}, with its current spec")));
     }
-    rows.push(("sets aside", "all later writes to the restored volumes".to_owned()));
+    rows.push(("sets aside", set_aside_text(history_period)));
     rows.push(("to undo", undo_command(wanted, id)));
     out.line(format_args!("Plan for volume {}:", wanted.volume))?;
     rows.iter().try_for_each(|(verb, object)| out.line(format_args!("  {verb:<12} {object}")))

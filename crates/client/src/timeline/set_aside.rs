@@ -1,0 +1,31 @@
+//! Says how long the writes stay that a restore sets aside.
+
+use std::time::Duration;
+
+use swarm_types::Node;
+use swarm_types::object::node::NodeState;
+use swarm_types::text::human_duration;
+
+use crate::ClusterVolume;
+
+/// Nodes keep a replaced state at least this long, even if the history period is shorter.
+const MIN_SET_ASIDE: Duration = Duration::from_secs(24 * 3600);
+
+/// The period of the history that the volume's current copy joins when a restore replaces it; `None` if it
+/// stays as an old copy.
+#[must_use]
+pub fn set_aside_period(nodes: &[Node], volume: &ClusterVolume) -> Option<Duration> {
+    let node = nodes.iter().find(|it| Some(it.id) == volume.node)?;
+    let is_pooled = node.volume(volume.volume.name()).is_some_and(|it| it.is_pooled);
+    volume.history.filter(|_| is_pooled && node.status.state == NodeState::Ready)
+}
+
+/// What follows `sets aside` in a plan. `period` is the shortest [`set_aside_period`] of its volumes.
+#[must_use]
+pub fn set_aside_text(period: Option<Duration>) -> String {
+    let kept = match period {
+        Some(period) => format!("for {}", human_duration(period.max(MIN_SET_ASIDE)).to_lowercase()),
+        None => "until you remove the old copies".to_owned(),
+    };
+    format!("all later writes to the restored volumes, and keeps them {kept}")
+}
