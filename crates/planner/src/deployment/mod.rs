@@ -23,6 +23,7 @@ pub(crate) mod jobs;
 mod later_changes;
 mod moved_tags;
 mod objects;
+mod old_secrets;
 mod partial;
 pub(crate) mod previous;
 mod release;

@@ -30,8 +30,8 @@ use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, previous,
-    service_of,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, old_secrets,
+    previous, service_of,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
@@ -159,6 +159,8 @@ pub(super) fn draft_resolved<'v>(
         release.record(entry, present);
     }
     link_successors(view, &mut release.changes);
+    let secret_warnings = old_secrets::warnings(&release);
+    release.objects.warnings.extend(secret_warnings);
     let recorded = view.deployments_of(stack).find(|it| it.revision == revision);
     let provenance = recorded.map(|it| it.provenance.clone()).unwrap_or_default();
     Ok((release, Header { origin, provenance, target_revision: Some(revision), progress_deadline }))

@@ -133,6 +133,25 @@ fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
 }
 
 #[test]
+fn restore_and_rollback_warn_of_a_secret_that_returns() {
+    let warns = |warnings: &[String]| warnings.concat().contains("secret key is used again");
+    for (data, returns) in [(Some("new"), true), (None, true), (Some("stolen"), false)] {
+        let (mut rig, saved) = deployed(&with_secret(first(MODE), "stolen"));
+        let next = match data {
+            Some(data) => with_secret(second(MODE), data),
+            None => second(MODE),
+        };
+        assert_eq!(release(&mut rig, &next), Completed);
+
+        let rollback = rig.plan_rollback(RollbackTarget::Previous).unwrap();
+        let restore = start(&mut rig, &saved, false).unwrap();
+
+        assert_eq!(warns(&rollback.warnings), returns, "{data:?}");
+        assert_eq!(warns(&restore.start.warnings), returns, "{data:?}");
+    }
+}
+
+#[test]
 fn data_from_before_the_migration_of_its_revision_gets_the_earlier_code() {
     for mode in MIGRATION_MODES {
         let (mut rig, _) = deployed(&first(mode));
