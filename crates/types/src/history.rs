@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use crate::{DeploymentId, NodeId, OperationId, Timestamp, Volume, VolumeId};
 
+/// What a restore has set aside exists nowhere else, so it stays this long even with a shorter history.
+pub const MIN_SET_ASIDE: Duration = Duration::from_secs(24 * 3600);
+
 /// A read-only state of a volume in a node's pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HistorySnapshot {

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use swarm_types::Node;
+use swarm_types::history::MIN_SET_ASIDE;
 use swarm_types::object::node::NodeState;
 use swarm_types::text::human_duration;
 
 use crate::ClusterVolume;
-
-/// Nodes keep a replaced state at least this long, even if the history period is shorter.
-const MIN_SET_ASIDE: Duration = Duration::from_secs(24 * 3600);
 
 /// The period of the history that the volume's current copy joins when a restore replaces it; `None` if it
 /// stays as an old copy.

@@ -415,7 +415,8 @@ pub struct DeploymentView {
     pub is_first: bool,
     /// As in [`Deployment`].
     pub is_rollback: bool,
-    /// As in [`Deployment`].
+    /// As in [`Deployment`]. For a failed release that is still in place, the target of the rollback that
+    /// would undo it.
     pub target_revision: u64,
     /// Index of the log entry that wrote its specs.
     pub index: u64,

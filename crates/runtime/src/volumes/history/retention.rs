@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_types::fault::CopyFault;
 use swarm_types::history::HistorySnapshot;
+use swarm_types::history::MIN_SET_ASIDE;
 use swarm_types::history::SnapshotReason::{Manual, Periodic, Release, Removed, Replaced};
 use swarm_types::{OperationId, Timestamp};
 
@@ -15,9 +16,6 @@ const DAY: u64 = 24 * HOUR;
 /// one before, so all nodes and all volumes of a group keep the same snapshots, whenever they thin.
 const STEPS: [(u64, u64); 4] =
     [(HOUR, 10 * MINUTE), (6 * HOUR, HOUR), (2 * DAY, 6 * HOUR), (14 * DAY, DAY)];
-/// What a restore has set aside exists nowhere else, so it outlasts a shorter period. The plan of a restore
-/// promises this time.
-const MIN_SET_ASIDE: Duration = Duration::from_secs(DAY);
 /// Maximum number of a volume's snapshots with the same reason.
 pub(super) const MAX_PER_REASON: usize = 500;
 /// If the wall clock jumps ahead by more than this, expiry ignores it for [`JUMP_GRACE`].
