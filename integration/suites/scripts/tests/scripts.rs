@@ -107,6 +107,12 @@ fn readme() {
     exec("integration/suites/readme/test", &[]);
 }
 
+#[test]
+#[ignore = "needs root"]
+fn servers_valkey() {
+    exec("integration/suites/servers/test", &["valkey"]);
+}
+
 /// The long tier. Nothing else runs beside one of these.
 mod long {
     use super::exec;
@@ -187,6 +193,12 @@ mod long {
     #[ignore = "needs root"]
     fn published_sequences() {
         exec("integration/suites/docker/published/run", &["--sequences"]);
+    }
+
+    #[test]
+    #[ignore = "needs root and micromamba"]
+    fn servers() {
+        exec("integration/suites/servers/test", &[]);
     }
 
     #[test]
