@@ -9,7 +9,7 @@ use testkit::Wait;
 
 use super::cut::Fault;
 use super::operation::Operation;
-use super::rig::{Rig, WORKERS};
+use super::rig::Rig;
 use super::steps::{STEP, device_size, rises};
 
 const MIB: u64 = 1 << 20;
@@ -22,7 +22,8 @@ impl Rig<'_> {
     /// Grows the pool as far as the host's share, and leaves a little data in each of its chunks.
     fn scatter(&self) {
         let home = self.home();
-        let folder = self.cluster.volume_dir(WORKERS[home].0).join("lite/_data/scattered");
+        // Outside the volumes, or a periodic snapshot would sometimes keep all pieces.
+        let folder = self.pool(home).root().join(".scattered");
         let _ = fs::remove_dir_all(&folder);
         fs::create_dir(&folder).unwrap();
         // Pieces of one size lie side by side, so each chunk gets some of those that stay.
