@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use swarm_client::{Client, ClusterVolume, Consistency, TaskFilter};
 use swarm_types::convergence::{ConvergenceState, ServiceProgress};
-use swarm_types::defaults::UPDATE_MONITOR;
+use swarm_types::defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::text::format_duration;
@@ -182,8 +182,9 @@ async fn wait_until_running(
         last = Some(progress.clone());
     };
     let unchanged = service.clone().into();
-    let timeout =
-        START_TIMEOUT.saturating_add(service.spec.task.start_period()).saturating_add(monitor);
+    // A conversion is a part of a release, and a slow start must not be blamed on the pool.
+    let patience = if until == Until::Running { START_TIMEOUT } else { PROGRESS_DEADLINE };
+    let timeout = patience.saturating_add(service.spec.task.start_period()).saturating_add(monitor);
     let judged = async {
         loop {
             let verdict = client.wait_converged(&unchanged, &mut show).await?;
