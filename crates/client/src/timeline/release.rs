@@ -61,7 +61,10 @@ impl Timeline {
         })?;
         // A repeated command must not set aside all that was written since the first one.
         let mut later = self.states.iter().filter(|it| it.from > point.until);
-        if revision.is_none()
+        let last = self.deployments.iter().max_by_key(|it| it.revision);
+        let has_returned =
+            |number| last.is_some_and(|it| it.is_rollback && it.target_revision == number);
+        if revision.is_none_or(has_returned)
             && later.any(|it| it.kind == StateKind::History(SnapshotReason::Replaced))
         {
             let id = short_id(&point.id).to_owned();

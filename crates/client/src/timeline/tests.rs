@@ -388,6 +388,17 @@ fn rollback_is_refused_after_a_failed_point_or_a_restore() {
 }
 
 #[test]
+fn printed_rollback_is_refused_when_it_is_run_again() {
+    let mut timeline = released(&[Some(Completed), Some(Completed), None]);
+    timeline.deployments[2].target_revision = 1;
+    timeline.states.push(snapshot("db", 25, Replaced));
+
+    let again = timeline.choose(&Target::BeforeRelease(Some(1)), None);
+
+    assert!(matches!(again, Err(RestoreError::RestoredSince { .. })), "{again:?}");
+}
+
+#[test]
 fn rollback_finds_a_point_that_two_releases_share() {
     let mut timeline = released(&[Some(Completed); 3]);
     timeline.states.pop();
