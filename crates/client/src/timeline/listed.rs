@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use swarm_types::Timestamp;
-use swarm_types::history::SnapshotReason;
+use swarm_types::history::SnapshotReason::{Manual, Periodic, Release};
 
 use super::{SavedState, StateKind, Target, Timeline};
 
@@ -22,14 +22,14 @@ impl Timeline {
     pub(super) fn listed_target(&self, target: &Target) -> Option<Target> {
         let Target::At(time) = *target else { return None };
         let listed = self.states.iter().filter(|it| it.is_whole() && is_listed_at(it, time));
-        let (periodic, others): (Vec<&SavedState>, Vec<&SavedState>) =
-            listed.partition(|it| it.kind == StateKind::History(SnapshotReason::Periodic));
+        let (snapshots, others): (Vec<&SavedState>, Vec<&SavedState>) = listed
+            .partition(|it| matches!(it.kind, StateKind::History(Periodic | Release | Manual)));
         if let Some(state) = others.into_iter().max_by_key(|it| it.until) {
             return Some(Target::Id(state.moment().to_owned()));
         }
-        // Each full minute matches a periodic snapshot, even on a node that was cut off. So it stays a
-        // choice by time, which skips a copy that a failover had replaced.
-        let moments = BTreeSet::from_iter(periodic.into_iter().map(SavedState::moment));
+        // This stays a choice by time, which also restores the volumes that have only backups, and skips a
+        // copy that a failover had replaced.
+        let moments = BTreeSet::from_iter(snapshots.into_iter().map(SavedState::moment));
         let saved = self.states.iter().filter(|it| moments.contains(it.moment()));
         saved.map(|it| it.until).max().map(Target::At)
     }

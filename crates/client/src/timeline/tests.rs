@@ -134,6 +134,16 @@ fn listed_time_covers_all_groups_but_not_a_node_that_was_cut_off() {
 }
 
 #[test]
+fn listed_time_of_a_restore_point_also_restores_a_volume_with_only_backups() {
+    let time = 20 * SECOND;
+    let timeline = shop(&[snapshot("db", time + 7, Release), backup("files", 10)]);
+
+    let target = timeline.listed_target(&at(time)).unwrap();
+
+    assert_eq!(chosen(&timeline, &target), format!("db@{} files@10", time + 7));
+}
+
+#[test]
 fn time_skips_dumps_old_copies_and_backups_of_another_stack() {
     let mut dump = backup("db", 6);
     dump.backup.as_mut().unwrap().path = "dumps".to_owned();
