@@ -7,9 +7,16 @@ use swarm_types::Service;
 use swarm_types::history::SnapshotReason;
 use swarm_types::object::deployment::{DeployAction, DeploymentState, DeploymentView, ServiceView};
 use swarm_types::object::revision::RevisionKind;
+use swarm_types::spec::mount::MountKind;
 use swarm_types::text::{human_duration, short_id};
 
 use super::{RestoreError, SavedState, StateKind, Timeline};
+
+/// A new migration in a host folder changes no spec, so nothing shows that such a service has repeated itself.
+fn has_host_files(service: &Service) -> bool {
+    let mut mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    mounts.any(|it| it.kind == MountKind::Bind)
+}
 
 /// Whether the deployment left the service's spec alone, or only made its tasks run again.
 fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[Service]) -> bool {
@@ -18,7 +25,7 @@ fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[Se
         DeployAction::Create | DeployAction::Remove => false,
         DeployAction::Update => services
             .iter()
-            .filter(|it| it.spec.annotations.name == entry.name)
+            .filter(|it| it.spec.annotations.name == entry.name && !has_host_files(it))
             .flat_map(|it| &it.revisions)
             .any(|it| it.index == deployment.index && it.kind == RevisionKind::Restart),
     }

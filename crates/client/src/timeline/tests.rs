@@ -6,6 +6,9 @@ use swarm_types::history::StackRevision;
 use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
 use swarm_types::object::deployment::{DeployAction, RolloutState, ServiceView};
 use swarm_types::object::revision::{Revision, RevisionKind};
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{IdSource, VolumeId};
 
 use super::*;
@@ -321,11 +324,13 @@ fn rollback_takes_the_point_before_the_last_release() {
 }
 
 /// Each revision updates only a migration, with a change of that kind.
-fn migrated(kinds: &[RevisionKind]) -> Timeline {
+fn migrated(kinds: &[RevisionKind], mounts: Vec<Mount>) -> Timeline {
     let is_deploy = |kind: &RevisionKind| (*kind != RevisionKind::Rollback).then_some(Completed);
     let mut timeline = released(&Vec::from_iter(kinds.iter().map(is_deploy)));
     let mut migrate = fixture::service(1);
     migrate.spec.annotations.name = "migrate".to_owned();
+    let container = ContainerSpec { mounts, ..ContainerSpec::default() };
+    migrate.spec.task.runtime = TaskRuntime::Container(Box::new(container));
     for (deployment, &kind) in timeline.deployments.iter_mut().zip(kinds) {
         deployment.index = deployment.revision * 100;
         deployment.services.push(ServiceView {
@@ -363,7 +368,7 @@ fn rollback_skips_deploys_that_changed_nothing() {
         ([new, new, back, same], "db@30", None),
         ([new, new, new, RevisionKind::Rotation], "db@30", None),
     ] {
-        let timeline = migrated(&kinds);
+        let timeline = migrated(&kinds, Vec::new());
         let last = Target::BeforeRelease(None);
 
         let warnings = timeline.choose(&last, None).unwrap().warnings.concat();
@@ -372,6 +377,16 @@ fn rollback_skips_deploys_that_changed_nothing() {
         assert!(advice.map_or(warnings.is_empty(), |it| warnings.ends_with(it)), "{warnings}");
         assert_eq!(chosen(&timeline, &Target::BeforeRelease(Some(3))), "db@30");
     }
+}
+
+#[test]
+fn migration_from_a_host_folder_always_counts_as_a_release() {
+    let kinds = [RevisionKind::Release, RevisionKind::Release, RevisionKind::Restart];
+    let folder = Mount { kind: MountKind::Bind, ..Mount::default() };
+
+    let timeline = migrated(&kinds, vec![folder]);
+
+    assert_eq!(chosen(&timeline, &Target::BeforeRelease(None)), "db@20");
 }
 
 #[test]
