@@ -15,7 +15,7 @@ use crate::ClusterVolume;
 pub fn set_aside_period(nodes: &[Node], volume: &ClusterVolume) -> Option<Duration> {
     let node = nodes.iter().find(|it| Some(it.id) == volume.node)?;
     let is_pooled = node.volume(volume.volume.name()).is_some_and(|it| it.is_pooled);
-    volume.history.filter(|_| is_pooled && node.status.state == NodeState::Ready)
+    if is_pooled && node.status.state == NodeState::Ready { volume.history } else { None }
 }
 
 /// What follows `sets aside` in a plan. `period` is the shortest [`set_aside_period`] of its volumes.

@@ -48,7 +48,10 @@ impl Runtime {
         let pool = Arc::clone(&self.volume_pool);
         Box::pin(async move {
             // A pool that is created later must not act on it.
-            let Some(want) = want.filter(|_| self.pool_report().is_some()) else { return };
+            let Some(want) = want else { return };
+            if self.pool_report().is_none() {
+                return;
+            }
             let record = move |_: &Path| {
                 pool.want(want);
                 Ok(())
