@@ -4,7 +4,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{Remedy, VolumeFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
-use swarm_types::{Node, NodeId, Volume};
+use swarm_types::{Node, NodeId, Volume, VolumeId};
 
 use super::orphan::orphaned_writer;
 use super::recovery::{Recovery, replacement};
@@ -108,7 +108,8 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
         CurrentCopy::Recorded { .. } if node.volume(name).is_some() => {
             let mut remedy = remedy();
             // The volume was created again after the backup from which the cluster was restored.
-            if mark.is_some_and(|it| it.volume != volume.id) {
+            if let Some(mark) = mark.filter(|it| it.volume != volume.id) {
+                let host = hostname(last_holder(view, name, mark.volume).unwrap_or(node));
                 remedy = Remedy(format!(
                     "if that copy has the data, run `swarm volume adopt {name} {host}`; otherwise {}",
                     remedy.0
@@ -126,6 +127,14 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
             remedy: remedy(),
         }),
     }
+}
+
+/// The node with the newest copy of a volume that the managers don't know. That volume may have moved.
+fn last_holder<'v>(view: &'v Snapshot, name: &str, id: VolumeId) -> Option<&'v Node> {
+    let copies =
+        view.nodes_reporting(name).filter_map(|node| Some((node, node.volume(name)?.mark?)));
+    let own = copies.filter(|(_, mark)| mark.volume == id);
+    own.max_by_key(|(_, mark)| mark.generation).map(|(node, _)| node)
 }
 
 /// A pool with a fault hides its volumes, which are not lost for that.

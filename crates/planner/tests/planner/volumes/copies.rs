@@ -1,7 +1,7 @@
 //! Tasks start only on the current copy of a volume.
 
 use swarm_planner::{VolumeState, scope_change};
-use swarm_types::object::volume::{VolumeMount, VolumeScope};
+use swarm_types::object::volume::{CopyMark, VolumeMount, VolumeScope};
 use swarm_types::problem::ProblemKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::{AssignTask, Change, Reason, TaskState};
@@ -11,7 +11,7 @@ use super::{Rig, constrain};
 #[test]
 fn task_never_starts_without_the_current_copy_until_a_user_resets_it() {
     type Damage = fn(&mut Rig, usize);
-    fn mark(rig: &mut Rig, home: usize, edit: fn(&mut swarm_types::object::volume::CopyMark)) {
+    fn mark(rig: &mut Rig, home: usize, edit: fn(&mut CopyMark)) {
         rig.edit_disk(home, |disk| disk.values_mut().flat_map(|it| &mut it.mark).for_each(edit));
     }
     let cases: [(&str, Damage); 7] = [
@@ -49,6 +49,26 @@ fn task_never_starts_without_the_current_copy_until_a_user_resets_it() {
         rig.run();
         assert_eq!((rig.nodes_of(db).len(), rig.status("pg").state), (1, VolumeState::Ready));
     }
+}
+
+#[test]
+fn advice_names_the_newest_copy_of_a_volume_that_was_created_again_and_moved() {
+    let mut rig = Rig::new(2);
+    let (db, home) = rig.database();
+    let other = 1 - home;
+    rig.world.scale(db, 0);
+    rig.run();
+    rig.create_on(other, "pg");
+
+    for (node, generation) in [(home, 1), (other, 2)] {
+        let id = swarm_types::IdSource::seeded(generation).draw();
+        let mark = CopyMark { volume: swarm_types::VolumeId::MIN, generation, id, revision: 1 };
+        rig.edit_disk(node, |disk| disk.values_mut().for_each(|it| it.mark = Some(mark)));
+    }
+    rig.run();
+
+    let problem = rig.problem("pg");
+    assert!(problem.contains(&format!("run `swarm volume adopt pg n{other}`")), "{problem}");
 }
 
 #[test]
