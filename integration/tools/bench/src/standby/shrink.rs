@@ -98,13 +98,16 @@ fn is_moving(rig: &Rig) -> Result<bool> {
 
 /// Runs `work` beside a steady load. Returns its result, and the slowest transaction in milliseconds.
 fn slowest_commit<T>(rig: &Rig, work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
+    // PostgreSQL is process 1, and takes an orphan that was killed for a crashed backend. So a shell waits for it.
     rig.exec(&format!(
-        "rm -f /tmp/commits.*; setsid pgbench --no-vacuum {STEADY} --time 86400 --log --log-prefix \
-         /tmp/commits >/dev/null 2>&1 & echo $! >/tmp/load"
+        "rm -f /tmp/commits.*; setsid sh -c 'pgbench --no-vacuum {STEADY} --time 86400 --log \
+         --log-prefix /tmp/commits & echo $! >/tmp/load; wait; exit 0' >/tmp/output 2>&1 &"
     ))?;
     let done = work()?;
     // A load that has ended by itself has lost its database. The log is buffered, so it needs some more lines.
-    let log = rig.exec("sleep 3; kill $(cat /tmp/load) && cat /tmp/commits.*")?;
+    let log = rig.exec(
+        "sleep 3; kill $(cat /tmp/load) || { cat /tmp/output; exit 1; }; cat /tmp/commits.*",
+    )?;
     // The time of a transaction includes its wait behind a slow one, which is the last column.
     let micros = |line: &str| {
         let column = |index| line.split(' ').nth(index)?.parse::<f64>().ok();
