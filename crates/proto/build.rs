@@ -137,7 +137,8 @@ fn member(number: i32, type_name: &str) -> String {
 
 /// Rewrites the server traits in a generated file, so that they are implemented without
 /// `#[async_trait]`. The lifetime bounds of that macro make rustc prove anew for each method that the
-/// server's whole state is `Send`: see `docs/decisions/0050-native-async-servers.md`.
+/// server's whole state is `Send`, which more than quadruples the compile time of `node-services`
+/// (rust-lang/rust#157595).
 fn use_native_async(path: &Path) -> Result<(), Box<dyn Error>> {
     let mut file = syn::parse_file(&std::fs::read_to_string(path)?)?;
     for item in &mut file.items {

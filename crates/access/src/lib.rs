@@ -9,7 +9,7 @@
 //!
 //! `ownership` decides which objects belong to a deployer. `service` has the rules for service specs.
 //! [`exposure_refusal`] keeps an admin's container from giving host access to a deployer.
-//! `docs/decisions/0030-access.md` has the reasons.
+//! `docs/decisions/0009-gate.md` has the reasons.
 
 #![warn(missing_docs)]
 

@@ -7,6 +7,9 @@
 //! [`AuditLog::read`] reports every loss.
 //!
 //! The table of calls in `swarm-access` decides which calls get an entry, and what it names.
+//!
+//! The log is not replicated, because workers and nodes without a quorum take calls too. Separate files
+//! keep one caller from pushing out the entries of others.
 
 #![warn(missing_docs)]
 

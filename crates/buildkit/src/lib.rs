@@ -3,7 +3,7 @@
 //! `swarm up` serves a [`Session`], so BuildKit decides which files a build uses, and fetches only those that
 //! have changed. The node relays these calls. Neither side trusts the other: a session serves only its
 //! [`Context`]s and [`Agent`]s, and the node passes on only packets that [`Packet::checked`] accepts.
-//! `docs/decisions/0104-build-session.md` has the reasons.
+//! `docs/decisions/0013-buildkit.md` has the reasons.
 //!
 //! - [`grpc`], [`messages`]: the transport and the messages, for both sides.
 //! - `session`: routes the builder's calls.

@@ -1,7 +1,7 @@
 //! `swarm-log-writer`: the program that writes a container's output, and the format of its files.
 //!
 //! Each container has one such process, which outlives the daemon. So this crate has no async runtime
-//! and few dependencies (decision 89). `swarm-runtime` prepares the directory and reads the log.
+//! and few dependencies. `swarm-runtime` prepares the directory and reads the log.
 //!
 //! - [`write_logs`]: the loop. [`lines`] splits the output into lines, [`store`] appends them to files.
 //! - [`dir`]: the directory of a log. It contains segments of records ([`frame`]), their indexes,

@@ -1,4 +1,7 @@
 //! The links through which this host reaches the internet.
+//!
+//! New links take the uplink's MTU, because downloads stall behind a smaller link wherever ICMP is lost. Other
+//! interfaces don't count, or installing a VPN such as Tailscale would shrink all packets.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering;

@@ -3,6 +3,8 @@
 //! One task owns the state, the parts that belong to it, and the files that decide it. It carries out
 //! commands of users and events of the parts, one after the other. A change writes the files, stops
 //! the parts, and starts those that the files describe ([`Lifecycle::start_parts`]).
+//! So a start after a crash and a promotion run the same code. Restarting only the parts that differ
+//! would be faster, but would need a path from each state to every other.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

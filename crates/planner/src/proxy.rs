@@ -1,7 +1,7 @@
 //! Keeps the service and the network of the proxy while the cluster needs them.
 //!
 //! Both are ordinary objects, so the other stages allocate, schedule and update them. The planner is
-//! their only writer: [`check_proxy`] refuses the changes of users. Decision 39 has the reasons.
+//! their only writer: [`check_proxy`] refuses the changes of users. See `docs/decisions/0024-traefik.md`.
 
 mod retry;
 

@@ -1,5 +1,8 @@
 //! Moves tasks to nodes with fewer tasks: [`balance`](crate::schedule) finds the
 //! moves, and this module decides when to look for them, and how many to start.
+//!
+//! Replicas also move once after a node returns. Otherwise the first host to boot after a power cut
+//! would keep all tasks, and waiting for the others would prolong each outage.
 
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::{Balance, Goal};

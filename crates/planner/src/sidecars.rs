@@ -4,6 +4,9 @@
 //! the same node. The binding never changes. When that task ends, the orchestrator replaces the sidecar's
 //! task. So a sidecar follows each update, drain and failure of its primary without a rule for each.
 //! Both then have an order to stop, and their node signals one after the other, see [`outlives_primary`].
+//!
+//! The alternative is a pod: one task with several containers. Then an application's update would
+//! restart its VPN, and logs, `exec` and the Docker API would need a second level.
 
 mod review;
 

@@ -9,7 +9,7 @@
 //! [`Pool`] keeps no descriptor open and asks the kernel in each call. So a restarted daemon continues
 //! where a killed one stopped, and the host can unmount the pool when it shuts down.
 //! [`budget`] decides the file's size, and [`shrinking`] the safe steps to a smaller one.
-//! The caller decides which subvolumes exist. Decision 120 has the reasons for the options.
+//! The caller decides which subvolumes exist. `docs/decisions/0021-btrfs.md` has the reasons.
 #![warn(missing_docs)]
 
 mod btrfs;

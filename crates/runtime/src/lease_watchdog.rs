@@ -2,7 +2,7 @@
 //!
 //! The daemon writes the time of the last contact with the managers into a directory, and a file with the
 //! length of each lease. One process, `swarm lease-watchdog DIR CGROUP...`, reads them until no lease is
-//! left. It needs only these files and the kernel. See `docs/decisions/0086-leases.md`.
+//! left. It needs only these files and the kernel. See `docs/decisions/0018-one-writer.md`.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

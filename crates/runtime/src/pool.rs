@@ -1,4 +1,6 @@
 //! Permits of which one owner, such as a stack, can hold only a share.
+//!
+//! A fair queue would not be enough, because a backup holds its permit for hours.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,6 +1,8 @@
 //! The usage of a stack, and the check against its quota. The stacks of a granted pattern share one quota.
 //!
 //! Only growth is refused. So a stack beyond its quota can always be scaled down and removed.
+//!
+//! A pattern matches any number of stacks, so a quota for each of them would be no limit.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

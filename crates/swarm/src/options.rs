@@ -166,7 +166,7 @@ mod tests {
         Cli::whole().debug_assert();
     }
 
-    /// Raise the bound only for a task that no existing command covers: see decision 127.
+    /// Commands can't be removed after 1.0, so raise the bound only for a task that none covers.
     #[test]
     fn users_have_at_most_134_commands() {
         fn leaves(command: &Words) -> usize {

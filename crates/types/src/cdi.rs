@@ -1,5 +1,8 @@
 //! GPUs and other devices of the Container Device Interface (CDI): a node's devices, a container's requests,
 //! and the matching of the two. The scheduler and the node use the same matching.
+//!
+//! A reservation excludes tasks that share the device, or one `gpus: all` would void every reservation.
+//! Every device counts as host access, because its hooks run as root on the image's files.
 
 use crate::spec::task::{GenericResource, TaskSpec};
 

@@ -1,6 +1,8 @@
 //! The programs that Swarm runs from other projects' images, and the oldest versions that this release accepts.
 //!
 //! Raising a minimum here is all it takes to ship a security fix: the default image has that version as its tag.
+//!
+//! No digest is pinned, because the official images are rebuilt when their base gets a fix.
 
 use std::fmt;
 

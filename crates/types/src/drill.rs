@@ -1,5 +1,5 @@
-//! A drill is a restored cluster that affects nothing outside of itself. Decision 61 lists its guards,
-//! and [`crate::isolation`] has those for its containers.
+//! A drill is a restored cluster that affects nothing outside of itself. [`crate::isolation`] has the
+//! guards for its containers. See `docs/decisions/0022-backups.md`.
 
 /// The restrictions of a drill, for messages.
 pub const LIMITS: &str = "its containers reach nothing outside the cluster, and it saves no backup, \

@@ -1,4 +1,5 @@
-//! A fork is a stack that started on copies of another stack's data. See `docs/decisions/0126-forks.md`.
+//! A fork is a stack that started on copies of another stack's data.
+//! See `docs/decisions/0023-stack-restore.md`.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,9 @@
 //!
 //! A routed task without a health check has a port probe instead: it stays STARTING until its port accepts
 //! connections. The node never stops a task for that probe.
+//!
+//! Compose files need their own rule: many checks ask their service's own name, or fail during a long
+//! first start.
 
 use crate::spec::service::ServiceSpec;
 use crate::{Task, TaskState, Template};

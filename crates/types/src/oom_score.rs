@@ -1,7 +1,8 @@
 //! The order in which the kernel kills containers when memory runs out.
 //!
 //! The kernel adds `oom_score_adj` to a process's share of the memory in thousandths, and kills the
-//! process with the highest sum. See `docs/decisions/0073-memory.md`.
+//! process with the highest sum. Without scores, that is the largest process, which is usually the
+//! database. No default is negative, because nodes in containers lack `CAP_SYS_RESOURCE`.
 
 use crate::Task;
 use crate::spec::mount::{Mount, MountKind, anonymous_volume};

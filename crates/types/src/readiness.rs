@@ -2,6 +2,9 @@
 //!
 //! Readiness is independent of [health](crate::health). A replica of a database is healthy and not ready.
 //! It has no relation to the task state READY.
+//!
+//! No rollout waits for readiness, because a replica never becomes ready. A failed check resets open
+//! connections, or a client's pool would keep writing to a demoted primary.
 
 use std::time::Duration;
 

@@ -5,7 +5,7 @@
 //! stores no data between the two calls, and signs no other key.
 //!
 //! After [`EXPIRED_CERT_GRACE`], the key may be on a discarded disk, so the node also needs a join token.
-//! See `docs/decisions/0111-expired-certificates.md`.
+//! The token alone is not enough, because it must not give access to another node's secrets and volumes.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Gives all attempts with the same request id the same outcome (decision 91).
+//! Gives all attempts with the same request id the same outcome. See `docs/decisions/0004-request-ids.md`.
 //!
 //! An earlier attempt may still be on its way to the log. So a refusal is written to the log before the
 //! caller gets it, and the attempt that is committed first decides.

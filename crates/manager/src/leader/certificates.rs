@@ -5,7 +5,7 @@
 //! [`local`] makes the cluster's keys, signs internal names and reads users' certificates.
 //!
 //! Challenges are not stored: a proxy node computes each answer from the account's thumbprint.
-//! Decision 40 gives the reasons.
+//! `docs/decisions/0024-traefik.md` has the reasons.
 
 mod acme;
 mod dns_check;

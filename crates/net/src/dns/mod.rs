@@ -147,7 +147,7 @@ fn with_task_files<T>(change: impl FnOnce() -> T) -> T {
 /// the first packet from a port, and sends later packets there too.
 ///
 /// No query stays in conntrack, and none is sent before the rule exists. Such an entry would cost a walk
-/// of the table, see decision 45.
+/// of the table, which all namespaces share.
 fn await_answer(deadline: Instant) -> io::Result<()> {
     let longest = Duration::from_millis(50);
     let mut pauses = backoff::pauses(Duration::from_millis(1), longest);

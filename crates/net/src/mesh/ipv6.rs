@@ -1,4 +1,7 @@
 //! Settings of links and neighbours that clients with IPv6 need.
+//!
+//! IPv6 for published ports is off by default, because every host must then forward IPv6. A proxy in
+//! front would avoid that, but would hide the client's address.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

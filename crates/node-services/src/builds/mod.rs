@@ -2,7 +2,7 @@
 //!
 //! A builder is an unchanged `buildkitd` in a container. All admins share one, and each stack of a deployer
 //! has its own. The node stands between the builder and its clients, and lends it the node's image store.
-//! `docs/decisions/0038-builds.md` has the reasons.
+//! `docs/decisions/0013-buildkit.md` has the reasons.
 //!
 //! - `service`: the calls of the node's API. `buildctl` makes the command line for `swarm up` and `POST /build`.
 //! - `pool`: starts builders on demand from their `image`, stops idle ones, and limits their caches (`cache`).

@@ -1,4 +1,6 @@
 //! Which images the nodes must keep, and which they may give up when a disk fills.
+//!
+//! The images of older revisions may go, because they would otherwise fill a small disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

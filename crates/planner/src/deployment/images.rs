@@ -1,7 +1,8 @@
 //! The images that a deploy does not name itself: those that the stack keeps, and those of another stack.
 //!
 //! Only a build, a registry or `--images-from` gives a service with `build` another image. A tag on a node
-//! never does: it may name a build that was rolled back, or an old one. Decision 65 has the rules.
+//! never does: it may name a build that was rolled back, or an old one. Admission fills in the digest,
+//! because a client could miss a concurrent rollback.
 
 use swarm_state::Snapshot;
 use swarm_types::Service;

@@ -1,7 +1,8 @@
 //! Compose's rule for a tag that has moved in its registry: a service keeps its image until the user pulls.
 //!
 //! Compose finds that image under the tag on its host. Nodes store images by digest, so here it comes from
-//! the service, from the data that the service mounts, or from the rest of its stack. See decision 65.
+//! the service, from the data that the service mounts, or from the rest of its stack. Otherwise any
+//! deploy could take `image: postgres` to the next major version.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! `swarm up` restarts a service whose tasks still have a file or folder that was replaced on their node.
 //!
-//! Only a node can tell. The manager asks about [`binds_to_check`] before admission. See decision 102.
+//! Only a node can tell. The manager asks about [`binds_to_check`] before admission. A periodic report
+//! would miss `git checkout && swarm up`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 //! [`check_disruption`] judges a group of changes by its effect: the tasks that it stops or freezes. The plan
 //! builder calls it for each group of the leader, and the control API for each command that stops a task. An
 //! admitted group expects that the other members have not changed, so only one of two racing groups is applied.
-//! See `docs/decisions/0084-disruption-budget.md`.
+//! An update's parallelism is not enough: it counts neither a host that is down, nor drains and backups.
 
 mod members;
 mod targets;

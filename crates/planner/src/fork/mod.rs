@@ -1,4 +1,4 @@
-//! Forks: stacks that start on copies of another stack's data. Decision 126 has the reasons.
+//! Forks: stacks that start on copies of another stack's data. See `docs/decisions/0023-stack-restore.md`.
 //!
 //! A user deploys production's files unchanged. So admission first rewrites every spec of a fork: [`files`]
 //! leaves out what only the source may have, and [`names`] and [`payloads`] give the fork its own objects.

@@ -3,6 +3,8 @@
 //! After a failover or a restore, an application can remember rows that its database no longer has. It is
 //! restarted once the database meets the condition again, because many programs exit if they can't connect.
 //! The volume records when it was switched, so a new leader finds the same tasks.
+//!
+//! The restart is opt-in, because most applications cache no rows, and it would only lengthen their outage.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Lists what is wrong in the cluster. `swarm doctor`, the page, metrics and alerts show this list.
 //!
 //! Each file judges one kind of object. Then [`causes`] links each problem to its root
-//! cause. See `docs/decisions/0041-problems-and-alerts.md`.
+//! cause. See `docs/decisions/0008-problems.md`.
 
 mod busy_rounds;
 mod causes;

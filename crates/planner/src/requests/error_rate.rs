@@ -1,5 +1,7 @@
-//! Decides whether a release has too many errors. Decision 81 has the reasons.
+//! Decides whether a release has too many errors.
 //!
+//! A fixed threshold would roll back a good release for 2 errors in 20 requests, or for an outage that
+//! began before it.
 //! A measured rate is only an estimate. So the rates before and after a release are compared by their
 //! Wilson score intervals, which are wide for few requests and narrow for many.
 

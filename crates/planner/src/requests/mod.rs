@@ -1,4 +1,7 @@
-//! The requests that visitors have sent to routes. Decision 80 has the reasons.
+//! The requests that visitors have sent to routes.
+//!
+//! Tasks can pass their health checks while every visitor gets 500, and only the proxy sees that. Every
+//! manager counts in memory, so traffic causes no Raft write and a new leader already has the counts.
 //!
 //! [`RequestHistory`] has their counts. It is an input beside the snapshot, and is not replicated.
 //! [`error_rate`] compares the counts of a release with its limit.

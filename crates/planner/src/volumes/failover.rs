@@ -1,7 +1,10 @@
 //! Decides whether a group whose node is down may fail over automatically.
 //!
 //! [`assess`] has all conditions. The leader asks it before the start and again before the switch, and the
-//! list of problems asks it for the reason. See `docs/decisions/0087-automatic-failover.md`.
+//! list of problems asks it for the reason. See `docs/decisions/0018-one-writer.md`.
+//!
+//! An outage of the quorum counts towards the standby copy's age. Heartbeats are not in the log, so a
+//! new leader cannot prove that no other leader extended the lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

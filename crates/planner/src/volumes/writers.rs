@@ -1,6 +1,6 @@
 //! Which services write to which data, and whether one set of files declares that.
 //!
-//! Admission and the list of problems share these facts. See `docs/decisions/0056-writers.md`.
+//! Admission and the list of problems share these facts. See `docs/decisions/0018-one-writer.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -6,6 +6,9 @@
 //!
 //! The change itself is an entry in a later term, with this member as the only voter. It commits
 //! all entries before it.
+//!
+//! The stored commit index lags behind the real one, so stopping there would drop acknowledged changes.
+//! The new epoch keeps the stores of former managers from mixing with this one.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Notices that a volume hides files that a new image has changed.
 //!
 //! A file beside the volume's data records, for each user and path, what the last image had there. So the
-//! old image isn't needed, and the record lasts as long as the volume. See decision 102.
+//! old image isn't needed, and the record lasts as long as the volume. Managers can't check this,
+//! because they download no layers.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! Puts large blobs into containerd's content store as files (decision 46).
+//! Puts large blobs into containerd's content store as files.
 //!
 //! Through gRPC, containerd copies each byte several times and computes the digest again. So this process
 //! writes and hashes the file, and links it into containerd's folder. containerd then records the blob as

@@ -3,6 +3,9 @@
 //! The log of a task has a record in its directory, which names its stack and service. The log stays in
 //! place when its container is removed, so readers are not interrupted. [`catalog`] holds all records in
 //! memory, [`eviction`] decides what goes, and [`trim`] deletes the older part of one log.
+//!
+//! If a log went with its task, a rollback would delete the log that explains it. Keeping more tasks
+//! instead would grow the replicated state, and their logs would still go with the service.
 
 mod catalog;
 mod eviction;

@@ -2,6 +2,9 @@
 //!
 //! A rotation is neither an order to run a job nor a decision about a release. So an unfinished
 //! update keeps its state, and the target of its rollback gets the version too.
+//!
+//! The newest version takes over the name, and the older one becomes `NAME.vN`. So `external: true` and
+//! Docker's clients find the current data without knowing about versions.
 
 use std::sync::Arc;
 

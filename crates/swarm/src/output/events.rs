@@ -1,6 +1,8 @@
 //! The events that a deploy prints with `--format json`. `docs/reference/json.md` describes their shapes.
 //!
 //! The last event, the result, repeats what the earlier ones have said, so that a script needs only one line.
+//!
+//! One document at the end would be lost if the runner is killed, and couldn't start a smoke test early.
 
 use std::time::Duration;
 

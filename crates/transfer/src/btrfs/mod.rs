@@ -2,7 +2,8 @@
 //!
 //! Each snapshot is `<pool>/<key>/data`, and its key may differ between pools. The receiver does
 //! not trust the stream. [`stream`] bounds its size and time, [`filter`] admits one subvolume, and
-//! the sandbox confines its paths. See decision 121.
+//! the sandbox confines its paths. Unconfined, `btrfs receive` follows any link and takes any snapshot
+//! as a parent, so one node could read all volumes of another.
 
 mod filter;
 mod ioctl;

@@ -147,7 +147,7 @@ fn a_delay_ends_with_its_label() {
     }
 }
 
-/// Raise the bound only for a setting that no existing label can express: see decision 127.
+/// Labels can't be removed after 1.0, so raise the bound only for a setting that none can express.
 #[test]
 fn users_have_at_most_50_labels() {
     let count = LABELS.iter().filter(|it| !WRITTEN_BY_SWARM.contains(&it.key)).count();

@@ -1,7 +1,7 @@
 //! A deployment: one release of a stack, which completes as a whole or is rolled back as a whole.
 //!
 //! The managers write a deployment together with the specs of its services. After that, only the
-//! planner changes it, and only its [`DeploymentStatus`]. Decision 29 has the rules.
+//! planner changes it, and only its [`DeploymentStatus`]. See `docs/decisions/0007-deployments.md`.
 
 use std::fmt;
 use std::time::Duration;

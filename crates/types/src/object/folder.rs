@@ -1,6 +1,7 @@
 //! Folders and devices of a host that services mount. Swarm does not own them, but records where they are.
 //!
-//! See `docs/decisions/0058-host-folders.md`.
+//! That record, a tie, is not part of the spec, so it survives a rollback and `swarm down`. It belongs to
+//! a service, not to a path, because members of etcd use one path on different hosts.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,7 @@
 //! Whether a service is meant to keep running.
+//!
+//! Compose files don't say so, and an exit with 0 is a success for a migration but a failure for a
+//! server. The kind is recorded once, so that releases and `swarm doctor` cannot disagree.
 
 use crate::defaults::{RESTART_DELAY, UPDATE_MONITOR};
 use crate::spec::service::ServiceSpec;

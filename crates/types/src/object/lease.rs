@@ -1,7 +1,7 @@
 //! The lease of a task: the longest time that it runs after the managers last confirmed its node.
 //!
 //! A service asks for one with `stop_after_disconnect`. A volume with automatic failover gives one to each
-//! task that mounts it. See `docs/decisions/0086-leases.md`.
+//! task that mounts it. See `docs/decisions/0018-one-writer.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Sessions of the web page. Managers store only hashes of their tokens.
+//!
+//! Sessions are replicated, so any manager serves them. A signed cookie would need no state, but a
+//! logout could not end it.
 
 use std::time::Duration;
 

@@ -418,6 +418,7 @@ pub struct TaskStatus {
 }
 
 /// A reason for the end of a task that neither its program nor the managers have caused.
+/// The exit code can't tell: a program may exit with 0 at a shutdown, and a power cut is no crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Interruption {
     /// The host shut down.

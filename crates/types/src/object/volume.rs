@@ -1,7 +1,7 @@
 //! A volume that services mount, and its copies on nodes.
 //!
 //! Managers record which copy holds the data. Nodes report the copies that they have, and start a
-//! task only on the recorded one. See `docs/decisions/0027-volumes.md`.
+//! task only on the recorded one. See `docs/decisions/0017-volumes.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which images may start on a copy of a volume. See `docs/decisions/0057-images-on-volumes.md`.
+//! Which images may start on a copy of a volume. See `docs/decisions/0019-image-guard.md`.
 //!
 //! A copy has an [`ImageRecord`] for each service that writes to it. The node applies the
 //! [`ImageGuard`] of a task to these records. Managers only read the records that the node reports.

@@ -2,7 +2,7 @@
 //!
 //! The leader drives an [`Operation`] through its phases, and nodes carry out [jobs](super::volume_job). An
 //! operation on a group is stored in each volume of the group, under one id. See
-//! `docs/decisions/0028-volume-operations.md`.
+//! `docs/decisions/0020-volume-operations.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a running restore reads, and what it does to its stack. See `docs/decisions/0125-stack-restore.md`.
+//! What a running restore reads, and what it does to its stack. See `docs/decisions/0023-stack-restore.md`.
 
 use std::time::Duration;
 

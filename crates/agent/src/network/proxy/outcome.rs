@@ -1,4 +1,7 @@
-//! Whether a task is to blame for a request, for services with an error limit. Decision 113 has the reasons.
+//! Whether a task is to blame for a request, for services with an error limit.
+//!
+//! Traefik also answers 5xx to malformed requests, and its metrics have only the status. Without this
+//! step, any visitor could roll back a healthy release.
 //!
 //! Traefik runs `plugin/outcome.go`, whose result becomes a label in the metrics. Pure.
 

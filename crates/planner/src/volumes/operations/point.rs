@@ -2,7 +2,7 @@
 //!
 //! On several nodes, each phase is a barrier. `Preparing` does the slow work, so that the freeze is short.
 //! `Freezing` ends when all nodes have frozen their tasks and have their snapshots. No task thaws earlier. See
-//! `docs/decisions/0124-restore-points.md`.
+//! `docs/decisions/0023-stack-restore.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

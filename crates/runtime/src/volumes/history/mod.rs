@@ -1,4 +1,4 @@
-//! Keeps the earlier states of pooled volumes. See decision 123.
+//! Keeps the earlier states of pooled volumes. See `docs/decisions/0021-btrfs.md`.
 //!
 //! History belongs to the id of a cluster's volume, not to a copy. So it outlives restores, moves and the
 //! volume itself, and expires without the managers. The agent decides when a snapshot is taken or sent.

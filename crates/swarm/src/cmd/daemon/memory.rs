@@ -1,4 +1,7 @@
-//! The allocator (decision 0049).
+//! The allocator.
+//!
+//! The state consists of many small objects that one thread allocates and another frees. glibc's
+//! allocator is slow at that, so the program uses mimalloc.
 
 use std::convert::Infallible;
 use std::time::Duration;

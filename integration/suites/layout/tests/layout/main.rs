@@ -178,7 +178,7 @@ fn linked_crates(package: &str) -> BTreeSet<String> {
     tree.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
 }
 
-/// Each container pays for what this program links (decision 89).
+/// Each container pays for what this program links.
 #[test]
 fn log_writer_depends_on_no_heavy_crate() {
     let used = linked_crates("swarm-log-writer");

@@ -19,11 +19,10 @@ const PHRASES: &[(&str, &str)] = &[
     ("for good", "permanently"),
 ];
 
-/// Decisions keep the words of their time.
 fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() && !path.ends_with("decisions") {
+        if path.is_dir() {
             pages(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "md") {
             found.push(path);

@@ -4,6 +4,8 @@
 //! as a paused worker. It gets tasks and a vote only after [`reach`] has tested its paths to all nodes.
 //!
 //! [`plan`] decides. [`ssh`] carries scripts, and the calls to each host's daemon.
+//!
+//! Behind a closed firewall, a new manager could cost the quorum, and a worker's tasks would be unreachable.
 
 mod address;
 mod check;

@@ -5,6 +5,8 @@
 //!
 //! [`plan`] decides from a view of the [`cluster`]. [`host`] installs, with the ssh sessions and the installer of
 //! `swarm node add`.
+//!
+//! Daemons don't upgrade each other, because one that doesn't start could not be repaired that way.
 
 mod cluster;
 mod host;
