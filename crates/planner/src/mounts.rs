@@ -10,9 +10,7 @@ use swarm_state::Snapshot;
 use swarm_template::Placeholders;
 use swarm_types::labels::LabelFields;
 pub(crate) use swarm_types::object::folder::is_socket;
-use swarm_types::object::volume::{
-    SCOPE_LABEL, VolumeMount, has_compose_rules, is_volume_name, is_volume_option,
-};
+use swarm_types::object::volume::{VolumeMount, has_compose_rules, is_volume_name};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
@@ -321,12 +319,6 @@ pub(crate) fn is_unmanaged(mount: &Mount) -> bool {
 /// Whether a user has created the volume on nodes with options, such as those of an NFS server.
 pub(crate) fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
     view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
-}
-
-/// The labels that are options, apart from the scope, which is a field of the volume.
-pub(crate) fn options(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);
-    options.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 #[cfg(test)]

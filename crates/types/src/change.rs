@@ -367,6 +367,15 @@ pub enum Change {
     AddTaskVolumes(TaskId, Vec<VolumeMount>),
     /// A user or a deploy replaces the labels of a volume.
     SetVolumeLabels(VolumeId, Annotations),
+    /// Records what a deploy or a mount declares. [`Change::SetVolumeLabels`] puts the labels into force.
+    DeclareVolume {
+        /// The volume.
+        volume: VolumeId,
+        /// Its stack. Another one than before adopts it.
+        stack: String,
+        /// See [`Volume::declared`].
+        labels: std::collections::BTreeMap<String, String>,
+    },
     /// An operation on a volume starts, enters its next phase, or ends.
     SetVolumeActivity(VolumeId, Box<VolumeActivity>),
     /// A node reports how far an operation has come. Ignored if the operation has ended.

@@ -142,6 +142,10 @@ impl Timeline {
         if let Some(gap) = homes.find_map(|it| self.node_gap(it.node)).filter(|_| node.is_none()) {
             return Err(RestoreError::HomeSilent(gap.clone()));
         }
+        let volumes = self.outside_volumes();
+        if self.states.is_empty() && self.gaps.is_empty() && !volumes.is_empty() {
+            return Err(RestoreError::OnlyOutside { subject: self.subject.clone(), volumes });
+        }
         let goal = self.goal(target)?;
         let candidates = self.candidates(goal, node);
         let mut choice = Choice { gaps: self.gaps.clone(), ..Choice::default() };

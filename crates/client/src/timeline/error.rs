@@ -18,6 +18,17 @@ pub enum RestoreError {
          also finds the backups of a removed volume"
     )]
     NothingSaved(Subject),
+    /// The stack has no states, and mounts volumes that aren't its own.
+    #[error(
+        "{subject} has no history and no backups, and these volumes don't belong to it: {}; restore \
+         them with `swarm volume restore VOLUME`", .volumes.join(", ")
+    )]
+    OnlyOutside {
+        /// The stack.
+        subject: Subject,
+        /// The names of these volumes.
+        volumes: Vec<String>,
+    },
     /// All states are newer than the requested time.
     #[error("{subject} has no snapshot from that time or earlier: see `{}`{}", .subject.list_command(), lines(.gaps))]
     TooEarly {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{BoxFuture, join_all};
 use swarm_types::fault::OperationWarning;
+use swarm_types::history::HistorySnapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId, Timestamp};
@@ -131,14 +132,16 @@ impl Client {
             }
         }
         let subject = timeline.subject.clone();
+        // Nodes file the earlier snapshots of an adopted volume under its former stack.
+        let adopted = timeline
+            .volumes
+            .iter()
+            .filter(|(_, volume)| !volume.former_stacks.is_empty() && volume.exclusion.is_none());
+        let adopted = Vec::from_iter(adopted.map(|(name, _)| name.clone()));
         for batch in asked.chunks(PARALLEL_NODES) {
             let mut calls = Vec::new();
             for node in batch {
-                let of = match &subject {
-                    Subject::Stack(name) => HistoryOf::Stack(name),
-                    Subject::Volume(name) => HistoryOf::Volume(name),
-                };
-                calls.push(self.volume_history(node.id, of));
+                calls.push(self.subject_history(node.id, &subject, &adopted));
             }
             let answers = join_all(calls).await;
             for (node, answer) in batch.iter().zip(answers) {
@@ -152,6 +155,25 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    async fn subject_history(
+        &self,
+        node: NodeId,
+        subject: &Subject,
+        adopted: &[String],
+    ) -> Result<Vec<HistorySnapshot>, ClientError> {
+        let stack = match subject {
+            Subject::Stack(stack) => stack,
+            Subject::Volume(name) => {
+                return self.volume_history(node, HistoryOf::Volume(name)).await;
+            }
+        };
+        let mut snapshots = self.volume_history(node, HistoryOf::Stack(stack)).await?;
+        for name in adopted {
+            snapshots.extend(self.volume_history(node, HistoryOf::Volume(name)).await?);
+        }
+        Ok(snapshots)
     }
 
     async fn add_backups_of(
@@ -234,9 +256,25 @@ impl Timeline {
         timeline
     }
 
+    /// The names of the volumes that the stack mounts, but that don't belong to it.
+    #[must_use]
+    pub fn outside_volumes(&self) -> Vec<String> {
+        let volumes = self.volumes.iter();
+        let outside = volumes.filter(|(_, it)| it.exclusion == Some(UnchangedReason::External));
+        outside.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Adds the states that belong to the subject. A snapshot replaces the old copy that it was made from.
     pub(super) fn add(&mut self, states: impl Iterator<Item = SavedState>) {
-        for state in states {
+        for mut state in states {
+            // An adopted volume brings its earlier states along. Their revisions aren't this stack's.
+            if let Some(volume) = self.volumes.get(&state.volume)
+                && volume.exclusion != Some(UnchangedReason::External)
+                && volume.former_stacks.contains(&state.stack)
+            {
+                state.stack.clone_from(&volume.stack);
+                state.revision = None;
+            }
             if matches!(&self.subject, Subject::Stack(stack) if state.stack != *stack) {
                 continue;
             }
@@ -257,6 +295,7 @@ fn describe(tracked: &ClusterVolume, all: &[ClusterVolume], nodes: &[Node]) -> T
     TimelineVolume {
         created_at: Some(volume.meta.wall_created_at()),
         stack: volume.stack.clone(),
+        former_stacks: volume.former_stacks.clone(),
         node: tracked.node,
         is_node_ready: nodes.iter().any(|it| Some(it.id) == tracked.node && is_ready(it)),
         mates: group.iter().skip(1).map(|it| it.volume.name().to_owned()).collect(),

@@ -99,6 +99,8 @@ pub struct TimelineVolume {
     pub lacks_last_point: bool,
     /// Whether each node has its own copy, or it belongs to another stack.
     pub exclusion: Option<UnchangedReason>,
+    /// See [`swarm_types::Volume::former_stacks`].
+    pub former_stacks: Vec<String>,
 }
 
 /// A place whose states are missing from a [`Timeline`].

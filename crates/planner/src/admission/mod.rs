@@ -48,6 +48,7 @@ use crate::deployment::{
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
+use crate::volumes::declaration::Declarer;
 use crate::volumes::images::{
     order_again, release_warning, return_warning, unrecorded_return_warning,
 };
@@ -161,7 +162,11 @@ fn plan(
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
     let mut data_warnings: Vec<String> = Vec::new();
-    let is_manual_rollback = matches!(submission, Submission::RollBackService(..));
+    let is_admin = cx.caller.is_admin();
+    let declarer = match submission {
+        Submission::RollBackService(..) => None,
+        _ => Some(Declarer { files: None, is_admin }),
+    };
     let (object, what, changes) = match submission {
         Submission::Deploy(mut stack, options, origin) => {
             if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
@@ -178,7 +183,7 @@ fn plan(
             let effect = screen(cx, &draft.changes())?;
             draft.copy_data(&effect.after, cx.caller, ids, cx.now)?;
             warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
-            let mut plan = draft.finish(origin, cx.policy)?;
+            let mut plan = draft.finish(origin, cx.caller, cx.policy)?;
             plan.warnings.extend(warnings.lines());
             return check_deployment(cx, plan);
         }
@@ -228,7 +233,7 @@ fn plan(
             (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
         }
     };
-    let effect = Effect { is_manual_rollback, ..screen(cx, &changes)? };
+    let effect = Effect { declarer, ..screen(cx, &changes)? };
     let mut review = conflicts::review(&effect, cx.policy)?;
     review
         .warnings

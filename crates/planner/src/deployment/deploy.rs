@@ -31,6 +31,7 @@ use crate::one_shot::{is_cancelled, is_migration, is_undone};
 use crate::review::conflicts::ConflictPolicy;
 use crate::slots::{ServiceSlots, has_stopped_slot};
 use crate::stack::{is_same_release, newest, services_of};
+use crate::volumes::declaration::Declarer;
 use crate::volumes::images::{order_again, release_warning};
 
 /// A service of the compose files, with the stored service of the same name.
@@ -116,9 +117,11 @@ impl<'v> DeployDraft<'v> {
     pub(crate) fn finish(
         self,
         origin: DeploymentOrigin,
+        caller: &Caller,
         policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
-        let Self { release, stack, options, mut replaced_binds } = self;
+        let Self { mut release, stack, options, mut replaced_binds } = self;
+        release.declarer = Some(Declarer { files: Some(stack), is_admin: caller.is_admin() });
         let view = release.view;
         let progress_deadline = options.progress_deadline;
         if let Some(removal) = crate::removal::in_progress(view, &stack.name) {

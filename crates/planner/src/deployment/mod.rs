@@ -11,6 +11,7 @@ mod convergence;
 mod crashes;
 pub(crate) mod data_effects;
 mod declarations;
+mod declared_volumes;
 mod deploy;
 pub(crate) mod drive;
 pub(crate) mod external_volumes;
@@ -82,7 +83,7 @@ pub struct DeployPlan {
     pub expect: Vec<Expect>,
     /// The changes, for one group; empty if the stack is as requested.
     pub changes: Vec<Change>,
-    /// Networks, secrets and configs that change, and then all services by name.
+    /// Networks, secrets, configs and volumes that change, and then all services by name.
     pub objects: Vec<PlannedObject>,
     /// What the changes do to volumes and host folders, sorted.
     pub data_effects: Vec<DataEffect>,

@@ -19,7 +19,7 @@ use swarm_types::{
 
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::run_state::is_stack_stopped;
-use super::{DeployError, DeployPlan, DeploymentOrigin, data_effects, retention};
+use super::{DeployError, DeployPlan, DeploymentOrigin, data_effects, declared_volumes, retention};
 use crate::first_run::corrected_kind;
 use crate::one_shot::{is_cancelled, is_undone};
 use crate::orchestrate::desired::replaced_tasks;
@@ -28,6 +28,7 @@ use crate::review::effect::{Effect, Files};
 use crate::sidecars::chain;
 use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, is_unfinished, newest, services_of};
+use crate::volumes::declaration::Declarer;
 use crate::volumes::writers::written;
 
 /// The changes of one stack that will be written together.
@@ -43,6 +44,8 @@ pub(crate) struct Release<'v> {
     pub(super) services: BTreeMap<String, (DeployedService, ServiceStatus)>,
     /// The names of the services that the files define.
     pub(super) declared: BTreeSet<String>,
+    /// `None` for a rollback, which declares no volumes.
+    pub(super) declarer: Option<Declarer<'v>>,
 }
 
 /// The parts of a new deployment that do not follow from its changes.
@@ -69,6 +72,7 @@ impl<'v> Release<'v> {
             changes: Vec::new(),
             services: BTreeMap::new(),
             declared: BTreeSet::new(),
+            declarer: None,
         }
     }
 
@@ -200,13 +204,14 @@ impl<'v> Release<'v> {
         }
         let entries = self.services.values().map(|(entry, _)| entry).collect();
         let mut effect = Effect::of(view, &self.all_changes())?.with_files(Files { entries });
-        effect.is_manual_rollback = header.target_revision.is_some();
+        effect.declarer = self.declarer;
         let mut review = review(&effect, policy)?;
         drop(effect);
         if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
             return Err(DeployError::Conflict { object, message });
         }
         let (mut plan, after) = self.plan(review);
+        declared_volumes::add_to(&mut plan, view, &after);
         self.await_sidecars(&after);
         for (entry, status) in self.services.values_mut() {
             let Some(service) = after.service_by_name(&entry.name) else { continue };

@@ -8,7 +8,6 @@ use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, ClusterTime, Service, Volume};
 
-use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::volumes::images::{data_changed, refused_task};
 use crate::volumes::program::repository;
@@ -54,9 +53,8 @@ pub(super) fn roll_forward(
         }
         _ => return None,
     };
-    let effect = Effect::of(view, &changes).ok()?;
-    let review = conflicts::review(&effect, &ConflictPolicy::default()).ok()?;
-    Some(changes.into_iter().chain(review.changes).collect())
+    Effect::of(view, &changes).ok()?;
+    Some(changes)
 }
 
 /// A compromised node must not choose what other nodes run. So an image without a known order counts

@@ -308,8 +308,7 @@ fn rollback(
         return Err(refused(conflict.message));
     }
     status.warnings = review.conflicts_as_warnings();
-    let change = Change::RollbackService(service.id, Box::new(status));
-    Ok([change].into_iter().chain(review.changes).collect())
+    Ok(vec![Change::RollbackService(service.id, Box::new(status))])
 }
 
 /// Why an update stops at a task.

@@ -16,7 +16,7 @@ use super::effect::{Effect, is_scaled_down};
 use super::scheduled_jobs::check_scheduled_job;
 use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
 use crate::sidecars::review_sidecars;
-use crate::volumes::{folders, other_stacks, review_manual_rollback, review_volumes};
+use crate::volumes::{VolumeReview, folders, other_stacks, review_declared, review_kept};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
@@ -110,6 +110,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
     }
+    review.kept_services(effect)?;
     for (name, checked) in route_auth::closed_routes(effect.before, &effect.after) {
         review.record("service", name, checked.map(|warning| vec![warning]));
     }
@@ -157,14 +158,31 @@ impl Review {
         self.record("service", name, review_sidecars(view, old, spec));
         self.record("service", name, folders::review(view, old, new));
         self.warnings.extend(other_stacks::warning(view, old, new));
-        let volumes = if effect.is_manual_rollback {
-            review_manual_rollback(view, new.id, old, spec)
-        } else {
-            review_volumes(view, new.id, old, spec)
-        };
+        self.volumes(name, review_declared(view, new.id, old, spec, effect.declarer))
+    }
+
+    /// Declares the volumes of the files' services whose specs don't change.
+    fn kept_services(&mut self, effect: &Effect<'_>) -> Result<(), Refusal> {
+        let Some(declarer) = effect.declarer else { return Ok(()) };
+        for file in declarer.files.iter().flat_map(|it| &it.services) {
+            let name = &file.spec.annotations.name;
+            let Some(service) = effect.after.service_by_name(name) else { continue };
+            if effect.before.service(&service.id).is_some_and(|it| it.spec == service.spec) {
+                let volumes = review_kept(&self.after, service, declarer);
+                self.volumes(name, volumes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn volumes(
+        &mut self,
+        name: &str,
+        volumes: Result<VolumeReview, String>,
+    ) -> Result<(), Refusal> {
         // The scope and the node of a volume depend on all services that mount it.
         if let Some(volumes) = volumes.as_ref().ok().filter(|it| !it.changes.is_empty()) {
-            self.after = view.after(&volumes.changes)?;
+            self.after = self.after.after(&volumes.changes)?;
             self.changes.extend_from_slice(&volumes.changes);
         }
         self.record("service", name, volumes.map(|it| it.warnings));

@@ -8,6 +8,7 @@ use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::{LoginScope, ServiceSpec};
 use swarm_types::{Change, Object, ObjectId, Refusal, Service};
 
+use crate::volumes::declaration::Declarer;
 use crate::volumes::writers::is_one_off;
 
 /// The states before and after a group of changes.
@@ -17,8 +18,8 @@ pub(crate) struct Effect<'v> {
     pub(crate) events: Vec<Event>,
     /// `None` unless a user deploys or rolls back a stack.
     pub(crate) files: Option<Files<'v>>,
-    /// A user rolls back a service or a stack, or restores a stack.
-    pub(crate) is_manual_rollback: bool,
+    /// `None` if the changes declare no volumes, as those of a rollback or a restore.
+    pub(crate) declarer: Option<Declarer<'v>>,
 }
 
 /// The services of a stack, as its new deployment will record them.
@@ -29,7 +30,7 @@ pub(crate) struct Files<'v> {
 impl<'v> Effect<'v> {
     pub(crate) fn of(before: &'v Snapshot, changes: &[Change]) -> Result<Self, Refusal> {
         let (after, events) = before.effects(changes)?;
-        Ok(Self { before, after, events, files: None, is_manual_rollback: false })
+        Ok(Self { before, after, events, files: None, declarer: None })
     }
 
     pub(crate) fn with_files(self, files: Files<'v>) -> Self {
@@ -38,8 +39,10 @@ impl<'v> Effect<'v> {
 
     /// The services that a deploy leaves in its stack, although the files do not define them.
     pub(crate) fn left_over(&self) -> Vec<&Service> {
-        let entries =
-            self.files.iter().filter(|_| !self.is_manual_rollback).flat_map(|it| &it.entries);
+        if self.declarer.is_none() {
+            return Vec::new();
+        }
+        let entries = self.files.iter().flat_map(|it| &it.entries);
         let undefined = entries.filter(|it| !it.is_declared);
         let services = undefined.filter_map(|it| self.after.service_by_name(&it.name));
         services.map(|it| &**it).filter(|it| !is_one_off(it)).collect()

@@ -10,9 +10,10 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Meta, Node, Volume, VolumeId};
 
+use super::declaration::declared_labels;
 use super::locate::discover;
 use crate::constraint;
-use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of};
+use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, users_of};
 
 /// The scope for a volume that these specs mount, if the managers do not track it yet.
 pub(crate) fn initial_scope<'s>(
@@ -53,10 +54,11 @@ pub(crate) fn new_volume(
     let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
     let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
     let same: Vec<TrackedMount> = all_mounts.collect();
-    let of_others = same.iter().flat_map(|it| options(&it.labels));
+    let of_others = same.iter().flat_map(|it| declared_labels(&it.labels));
     // A service that mounts the anonymous volume of another one may start first.
     let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
     let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
+    let declared = declared_labels(&labels);
     let scope = match initial_scope(view, mount, users, slot) {
         // No spec names the volume of an image.
         _ if mounter.is_global && mount.is_anonymous => VolumeScope::PerNode,
@@ -71,7 +73,9 @@ pub(crate) fn new_volume(
         id,
         meta: Meta::default(),
         annotations: Annotations::of(Kind::Volume, mount.name.clone(), labels),
+        declared,
         stack: mounter.annotations.stack().to_owned(),
+        former_stacks: Vec::new(),
         scope,
         slot,
         anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),

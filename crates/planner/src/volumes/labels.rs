@@ -1,6 +1,6 @@
-//! Changes the labels of volumes, for a user or for a new spec. No task restarts for that.
+//! Overrides the declared labels of a volume for a user, and checks labels. No task restarts for that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::ProtectionFault;
@@ -9,23 +9,17 @@ use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
-use swarm_types::{Change, ServiceId, Volume};
+use swarm_types::{Change, Volume};
 
 use super::failover;
 use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::operations::running::VolumeDecision;
 use super::pool::announcement;
-use super::protection::{self, MissingProtection};
-use super::release::slots_in;
-use super::review::VolumeReview;
-use crate::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
+use crate::mounts::{Mounter, is_unmanaged, was_created_with_options};
 use crate::sizes::check_volume_labels;
 
 type Labels = BTreeMap<String, String>;
-
-/// Maximum number of slots that are tried for the digits in a name.
-const MAX_SLOTS: usize = 8;
 
 /// Sets and removes labels of a volume.
 ///
@@ -97,53 +91,6 @@ fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(),
         )),
         None => Ok(()),
     }
-}
-
-/// The changes for the options that differ between two specs of a service. An option that stays the
-/// same does not undo `swarm volume update`.
-pub(super) fn follow_spec(
-    view: &Snapshot,
-    id: ServiceId,
-    old: Option<&ServiceSpec>,
-    new: &ServiceSpec,
-    missing: MissingProtection,
-) -> Result<VolumeReview, String> {
-    let has_options = |spec: &ServiceSpec| {
-        let mut mounts = Mounter::of_spec(id, spec).volume_mounts();
-        mounts.any(|it| it.volume.as_ref().is_some_and(|it| !options(&it.labels).is_empty()))
-    };
-    let mut review = VolumeReview::default();
-    for volume in view.volumes().filter(|_| has_options(new) || old.is_some_and(has_options)) {
-        let of = |spec: &ServiceSpec| {
-            // A restored volume gets its slot only with its first task.
-            let is_own = volume.stack == spec.annotations.stack();
-            let slots = slots_in(volume.name()).filter(|slot| is_own && *slot > 1).take(MAX_SLOTS);
-            let in_slot = |slot| Mounter::of_spec(id, spec).mounts_of(volume.name(), slot);
-            let mounts = Vec::from_iter(slots.chain([volume.slot]).flat_map(in_slot));
-            let all = mounts.iter().flat_map(|mount| options(&mount.labels));
-            (!mounts.is_empty()).then(|| Labels::from_iter(all))
-        };
-        let Some(after) = of(new) else { continue };
-        let before = old.and_then(of).unwrap_or_default();
-        let mut labels = volume.annotations.labels.clone();
-        for key in BTreeSet::from_iter(before.keys().chain(after.keys())) {
-            match after.get(key) {
-                value if value == before.get(key) => {}
-                Some(value) => drop(labels.insert(key.clone(), value.clone())),
-                None => drop(labels.remove(key)),
-            }
-        }
-        if missing == MissingProtection::Keep {
-            review.warnings.extend(protection::keep(volume, &mut labels));
-        }
-        if labels != volume.annotations.labels {
-            check(Kind::Volume, &labels)
-                .map_err(|why| format!("volume {}: {why}", volume.name()))?;
-            let labels = Annotations::of(Kind::Volume, volume.name().to_owned(), labels);
-            review.changes.push(Change::SetVolumeLabels(volume.id, labels));
-        }
-    }
-    Ok(review)
 }
 
 /// A refusal for each mount that asks for backups or standby copies of a volume that cannot have them.

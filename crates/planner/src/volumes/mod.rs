@@ -5,6 +5,7 @@
 //! new spec, and [`release`] about the removal of a volume. [`operations`] moves, saves and restores a
 //! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] and [`failover`] say whether a failover is
 //! possible, and [`status`] whether tasks can use a volume.
+//! A [`declaration`] gives a volume its labels and its stack.
 //! [`folders`] keeps services with the folders of a host, and [`holders`] passes storage from one service to
 //! another.
 //!
@@ -13,6 +14,7 @@
 
 pub(crate) mod backup_hook;
 pub(crate) mod creation;
+pub(crate) mod declaration;
 pub(crate) mod failover;
 pub(crate) mod folders;
 pub(crate) mod group;
@@ -56,6 +58,6 @@ pub use placement::image_volumes;
 pub use recovery::recovery_advice;
 pub use release::{forget_volume, release_volume};
 pub use repository::repository_refusal;
-pub(crate) use review::review_manual_rollback;
 pub use review::{VolumeReview, review_volumes, scope_change};
+pub(crate) use review::{review_declared, review_kept};
 pub use status::{VolumeState, VolumeStatus, volume_statuses};

@@ -1,26 +1,8 @@
 //! The options that protect a volume's data.
 //!
-//! A deploy's plan lists those that it drops, and the user must confirm that. A manual rollback and a
-//! restore drop none, because the user may be about to need them.
+//! A deploy's plan lists those that it drops, and the user must confirm that.
 
-use std::collections::BTreeMap;
-
-use swarm_types::Volume;
-use swarm_types::labels::Kind;
-use swarm_types::notice::Notice;
-use swarm_types::spec::Annotations;
-use swarm_types::volume_policy::{
-    AUTO_FAILOVER_LABEL, BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL, BACKUP_PATH_LABEL,
-    BACKUP_SCHEDULE_LABEL, BACKUP_SERVICE_LABEL, BACKUP_TIME_ZONE_LABEL, HISTORY_LABEL,
-    STANDBY_LABEL, VolumePolicy,
-};
-
-/// What happens to protection that a service's new spec lacks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum MissingProtection {
-    Drop,
-    Keep,
-}
+use swarm_types::volume_policy::VolumePolicy;
 
 /// Something that a volume can lose when its labels change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,51 +47,4 @@ impl Protection {
             Self::AutoFailover => "automatic failover",
         }
     }
-
-    /// Its label, and those that only make sense together with it.
-    const fn labels(self) -> &'static [&'static str] {
-        match self {
-            Self::Schedule => &[
-                BACKUP_SCHEDULE_LABEL,
-                BACKUP_TIME_ZONE_LABEL,
-                BACKUP_KEEP_LABEL,
-                BACKUP_BEFORE_LABEL,
-                BACKUP_SERVICE_LABEL,
-                BACKUP_PATH_LABEL,
-            ],
-            Self::Retention => &[BACKUP_KEEP_LABEL],
-            Self::PreBackupCommand => {
-                &[BACKUP_BEFORE_LABEL, BACKUP_SERVICE_LABEL, BACKUP_PATH_LABEL]
-            }
-            Self::History | Self::OlderHistory => &[HISTORY_LABEL],
-            Self::Standby | Self::AutoFailover => &[STANDBY_LABEL, AUTO_FAILOVER_LABEL],
-        }
-    }
-}
-
-/// Changes the volume's next `labels` so that they drop no protection. Returns a notice if they did.
-pub(super) fn keep(volume: &Volume, labels: &mut BTreeMap<String, String>) -> Option<Notice> {
-    let next = Annotations::of(Kind::Volume, String::new(), labels.clone());
-    let old = volume.policy();
-    let new = &next.fields.policy;
-    let kept = Protection::dropped(old, new);
-    if kept.is_empty() {
-        return None;
-    }
-    for &key in kept.iter().flat_map(|it| it.labels()) {
-        labels.remove(key);
-        labels.extend(volume.annotations.labels.get(key).map(|it| (key.to_owned(), it.clone())));
-    }
-    // Each retention may keep backups that the other deletes, as `last=1` and `monthly=12` do.
-    let current = old.retention.unwrap_or_default();
-    let both = current.union(new.retention.unwrap_or_default());
-    let has_kept_rules = kept.contains(&Protection::Retention)
-        || kept.contains(&Protection::Schedule) && new.retention.is_some();
-    if has_kept_rules && both != current {
-        labels.insert(BACKUP_KEEP_LABEL.to_owned(), both.to_string());
-    }
-    let names = Vec::from_iter(kept.into_iter().map(Protection::name)).join(", ");
-    Some(Notice::about(volume.name(), |name| {
-        format!("volume {name} keeps its {names}: to change that, use `swarm volume update`")
-    }))
 }

@@ -11,17 +11,17 @@ use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{ServiceSpec, UpdateOrder};
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
+use swarm_types::{Change, Node, NodeId, Service, ServiceId, Volume};
 
 use super::creation::initial_scope;
+use super::declaration::{Declaration, Declarer, kept_labels};
 use super::failover;
 use super::instances::node_limit;
-use super::labels::{check_scope, follow_spec, ineffective_labels, missing_repository};
+use super::labels::{check_scope, ineffective_labels, missing_repository};
 use super::locate::{discover, locate};
 use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
 use super::pool::announcement;
-use super::protection::MissingProtection;
 use super::writers::Data;
 use crate::constraint;
 use crate::fit::services::suits;
@@ -52,17 +52,38 @@ pub fn review_volumes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
 ) -> Result<VolumeReview, String> {
-    review(view, id, old, new, MissingProtection::Drop)
+    review_declared(view, id, old, new, Some(Declarer { files: None, is_admin: false }))
 }
 
-/// As [`review_volumes`], but the volumes keep the protection that the `earlier` spec lacks.
-pub(crate) fn review_manual_rollback(
+/// As [`review_volumes`]. Without a `declarer`, as in a rollback, the volumes stay as they are.
+pub(crate) fn review_declared(
     view: &Snapshot,
     id: ServiceId,
-    current: Option<&ServiceSpec>,
-    earlier: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+    declarer: Option<Declarer<'_>>,
 ) -> Result<VolumeReview, String> {
-    review(view, id, current, earlier, MissingProtection::Keep)
+    if let Some(declarer) = declarer {
+        return review(view, id, old, new, declarer.declarations(view, id, old, new));
+    }
+    let mut reviewed = review(view, id, old, new, Vec::new())?;
+    reviewed.warnings.extend(old.into_iter().flat_map(|old| kept_labels(view, id, old, new)));
+    Ok(reviewed)
+}
+
+/// Reviews what a deploy declares for a service whose spec stays the same. The volumes may still change,
+/// as after a rollback or an import.
+pub(crate) fn review_kept(
+    view: &Snapshot,
+    service: &Service,
+    declarer: Declarer<'_>,
+) -> Result<VolumeReview, String> {
+    let spec = &service.spec;
+    let declarations = declarer.declarations(view, service.id, Some(spec), spec);
+    if declarations.is_empty() {
+        return Ok(VolumeReview::default());
+    }
+    review(view, service.id, Some(spec), spec, declarations)
 }
 
 fn review(
@@ -70,29 +91,20 @@ fn review(
     id: ServiceId,
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
-    missing: MissingProtection,
+    declarations: Vec<Declaration<'_>>,
 ) -> Result<VolumeReview, String> {
-    let scopes = changed_scopes(view, id, old, new);
-    let found = Findings::of(view, id, new, &scopes, 1);
+    let found = Findings::of(view, id, new, &declarations, 1);
     // A warning is not new only because a scale-down removes the slots before its own.
     let known = old.map(|old| Findings::of(view, id, old, &[], found.last_warned_slot));
     let known = known.unwrap_or_default();
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
         return Err(error);
     }
-    let labels = follow_spec(view, id, old, new, missing)?;
-    // The volume may also have labels from `swarm volume update`.
-    for (volume, scope) in &scopes {
-        let changed = labels.changes.iter().find_map(|change| match change {
-            Change::SetVolumeLabels(id, it) if *id == volume.id => Some(it),
-            _ => None,
-        });
-        check_scope(volume.name(), *scope, &changed.unwrap_or(&volume.annotations).labels)?;
+    let mut changes = Vec::new();
+    for declaration in declarations {
+        changes.extend(declaration.changes(view)?);
     }
-    let scopes = scopes.iter().map(|(volume, scope)| scope_change(view, volume, *scope));
-    let mut warnings = found.warnings.without(&known.warnings);
-    warnings.extend(labels.warnings);
-    Ok(VolumeReview { changes: scopes.chain(labels.changes).collect(), warnings })
+    Ok(VolumeReview { changes, warnings: found.warnings.without(&known.warnings) })
 }
 
 /// The change of a volume's scope. If all of its tasks run on one node, the copy there has the data.
@@ -105,31 +117,22 @@ pub fn scope_change(view: &Snapshot, volume: &Volume, scope: VolumeScope) -> Cha
     Change::SetVolumeScope { volume: volume.id, scope, node }
 }
 
-/// The tracked volumes whose label has changed. A label that stays the same does not undo
-/// `swarm volume update`.
-fn changed_scopes<'v>(
-    view: &'v Snapshot,
-    id: ServiceId,
-    old: Option<&ServiceSpec>,
-    new: &ServiceSpec,
-) -> Vec<(&'v Volume, VolumeScope)> {
-    let mounter = Mounter::of_spec(id, new);
-    let has_label =
-        |it: &Mount| it.volume.as_ref().is_some_and(|options| options.fields.scope.is_some());
-    if !mounter.volume_mounts().any(has_label) {
-        return Vec::new();
+/// The mounts of a slot. A tracked volume that isn't declared anew has the labels of its record.
+fn effective_mounts(
+    view: &Snapshot,
+    mounter: &Mounter<'_>,
+    slot: u64,
+    declarations: &[Declaration<'_>],
+) -> Vec<TrackedMount> {
+    let mut mounts = mounter.planned_in(view, slot);
+    for mount in &mut mounts {
+        let Some(volume) = view.volume_by_name(&mount.name) else { continue };
+        if declarations.iter().all(|it| it.volume.id != volume.id) {
+            mount.labels.clone_from(&volume.annotations.labels);
+            mount.fields.policy.clone_from(volume.policy());
+        }
     }
-    let changed = |volume: &'v Volume| {
-        let label = |spec: &ServiceSpec| {
-            let mut mounts =
-                Mounter::of_spec(id, spec).mounts_of(volume.name(), volume.slot).into_iter();
-            mounts.find_map(|mount| mount.fields.scope)
-        };
-        let scope =
-            label(new).filter(|it| *it != volume.scope && Some(*it) != old.and_then(label))?;
-        Some((volume, scope))
-    };
-    view.volumes().filter_map(|volume| changed(volume)).collect()
+    mounts
 }
 
 /// As [`on_different_nodes`]. The managers cannot move a volume that no service has mounted yet.
@@ -178,7 +181,7 @@ impl Findings {
         view: &Snapshot,
         id: ServiceId,
         spec: &ServiceSpec,
-        scopes: &[(&Volume, VolumeScope)],
+        declarations: &[Declaration<'_>],
         last_warned_slot: u64,
     ) -> Self {
         let mut findings = Self::default();
@@ -205,14 +208,14 @@ impl Findings {
             let warns = slot <= findings.last_warned_slot;
             let unmanaged = mounter.unmanaged_in(slot);
             findings.errors.extend(unmanaged.iter().filter_map(|it| options_on_tracked(view, it)));
-            let mounts = mounter.planned_in(view, slot);
+            let mounts = effective_mounts(view, &mounter, slot, declarations);
             if mounts.iter().all(|mount| seen.contains(&mount.name)) {
                 continue;
             }
             let mut first: Option<(&str, &Node)> = None;
             let mut group = Vec::new();
             for mount in &mounts {
-                let (scope, node) = scope_and_node(view, mounter, spec, slot, mount, scopes);
+                let (scope, node) = scope_and_node(view, mounter, spec, slot, mount, declarations);
                 if scope == VolumeScope::Single && warns {
                     group.push((mount.name.as_str(), failover_policy(view, mount)));
                 }
@@ -380,7 +383,7 @@ fn scope_and_node<'v>(
     spec: &ServiceSpec,
     slot: u64,
     mount: &TrackedMount,
-    scopes: &[(&Volume, VolumeScope)],
+    declarations: &[Declaration<'_>],
 ) -> (VolumeScope, Option<&'v Node>) {
     let suitable = |node: &Node| suits(spec, node);
     let Some(volume) = view.volume_by_name(&mount.name) else {
@@ -391,8 +394,9 @@ fn scope_and_node<'v>(
         let node = discover(view, &mount.name, None, suitable).ok().flatten();
         return (scope, node.filter(|_| scope == VolumeScope::Single));
     };
-    match scopes.iter().find(|(changed, _)| changed.id == volume.id) {
-        Some((_, scope)) => (*scope, None),
+    let declaration = declarations.iter().find(|it| it.volume.id == volume.id);
+    match declaration.and_then(Declaration::new_scope) {
+        Some(scope) => (scope, None),
         None => {
             // A volume without data follows the next task to another node.
             let is_fixed = volume.copy.has_data() || view.volume_node(volume).is_none();

@@ -29,6 +29,8 @@ fn volume(name: &str, ids: &mut IdSource) -> Volume {
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        declared: Default::default(),
+        former_stacks: Vec::new(),
         node: None,
         removed_hostname: String::new(),
         generation: 1,

@@ -156,6 +156,9 @@ changes! {
         SetVolumeScope "set_volume_scope" {
             volume = volume: id, scope = scope: word, node = node: maybe_id
         }
+        DeclareVolume "declare_volume" {
+            volume = volume: id, stack = stack: same, labels = labels: same
+        }
         AdoptVolume "adopt_volume" { volume = volume: id, node = node: id, name = name: same }
         ReportVolumes "report_volumes" {
             node = node: id, session = session: id, volumes = volumes: list, pool = pool: maybe_box

@@ -14,7 +14,7 @@ use swarm_types::spec::stack::{
 use crate::codec::{mirror, words};
 
 words! {
-    DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected }
+    DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected, Adopted, Taken }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState {
         Running, Completed, RollingBack, RolledBack, NotRolledBack, Failed, Superseded
@@ -76,6 +76,7 @@ mirror!(PlannedObject {
     spec: maybe,
     replaced_tasks: ids,
     replaced_binds: same,
+    changed_labels: same,
 });
 mirror!(DeploymentView {
     id: id,

@@ -405,6 +405,9 @@ impl Txn {
             }
             Change::AddTaskVolumes(task, mounts) => self.add_task_volumes(*task, mounts),
             Change::SetVolumeLabels(id, labels) => self.set_volume_labels(*id, labels),
+            Change::DeclareVolume { volume, stack, labels } => {
+                self.declare_volume(*volume, stack, labels)
+            }
             Change::SetVolumeActivity(id, activity) => self.set_volume_activity(*id, activity),
             Change::CreateDeployment(deployment) => self.create_deployment(deployment),
             Change::SetDeploymentStatus(id, status) => self.set_deployment_status(*id, status),

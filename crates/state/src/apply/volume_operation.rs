@@ -1,7 +1,7 @@
 //! Operations on volumes. These rules hold whatever a planner proposes: the last pass of a move begins
 //! only after all tasks on the current copy have ended, and no task is assigned until the move ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::fault::OperationFault;
 use swarm_types::object::volume::VolumeScope;
@@ -25,6 +25,23 @@ pub(super) const fn no_point_until(index: u64) -> ReleasePoint {
 }
 
 impl Txn {
+    pub(super) fn declare_volume(
+        &mut self,
+        id: VolumeId,
+        stack: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<(), Refusal> {
+        let mut volume = Volume::clone(self.need::<Volume>(id)?);
+        volume.declared.clone_from(labels);
+        if volume.stack != stack {
+            let former = std::mem::replace(&mut volume.stack, stack.to_owned());
+            volume.former_stacks.retain(|it| it != stack);
+            volume.former_stacks.push(former);
+        }
+        self.update(volume, Writer::Planner)?;
+        Ok(())
+    }
+
     /// The spec version stays, because it marks a user's choice of a copy.
     pub(super) fn set_volume_labels(
         &mut self,
@@ -49,8 +66,7 @@ impl Txn {
         }
         volume.annotations.copy_labels(labels);
         if needed_pool != volume.needs_pool() {
-            // An automatic rollback has no author, and a manual one removes no such label. Docker's
-            // clients and `service update` can't ask the admin about the stop.
+            // Docker's clients and `service update` can't ask the admin about the stop.
             volume.activity.leaves_pool = needed_pool && is_by_admin && !self.is_unplanned;
         }
         // This is how a user retries after fixing the cause.

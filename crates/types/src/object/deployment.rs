@@ -143,7 +143,7 @@ pub enum DeployAction {
 /// What a deploy or a rollback does with an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedObject {
-    /// `network`, `secret`, `config` or `service`.
+    /// `network`, `secret`, `config`, `volume` or `service`.
     pub kind: String,
     /// Its name.
     pub name: String,
@@ -159,6 +159,8 @@ pub struct PlannedObject {
     pub replaced_tasks: Vec<TaskId>,
     /// The sources of bind mounts that were replaced on their nodes, so that the tasks have to restart.
     pub replaced_binds: Vec<String>,
+    /// The keys of a volume's labels that the plan sets, changes or removes.
+    pub changed_labels: Vec<String>,
 }
 
 impl PlannedObject {
@@ -176,6 +178,7 @@ impl PlannedObject {
             spec: None,
             replaced_tasks: Vec::new(),
             replaced_binds: Vec::new(),
+            changed_labels: Vec::new(),
         }
     }
 }
@@ -195,7 +198,10 @@ impl DataEffect {
     /// Whether a deploy with this effect needs the user's consent, also without a terminal.
     #[must_use]
     pub const fn is_loss(&self) -> bool {
-        matches!(self.kind, DataEffectKind::LeftBehind | DataEffectKind::Unprotected)
+        matches!(
+            self.kind,
+            DataEffectKind::LeftBehind | DataEffectKind::Unprotected | DataEffectKind::Taken
+        )
     }
 }
 
@@ -211,6 +217,10 @@ pub enum DataEffectKind {
     /// A volume loses its backup schedule, its standby copy or a similar option, which
     /// [`DataEffect::data`] names too.
     Unprotected,
+    /// A volume without a stack joins this one. [`DataEffect::data`] also names the users who gain access.
+    Adopted,
+    /// The same for a volume of another stack, which [`DataEffect::data`] names too.
+    Taken,
 }
 
 /// The name of a secret or config passed from one version to another.

@@ -200,7 +200,9 @@ fn without_volume_options(spec: &TaskSpec) -> TaskSpec {
     if let TaskRuntime::Container(container) = &mut spec.runtime {
         for mount in &mut container.mounts {
             if let Some(volume) = &mut mount.volume {
-                volume.labels.retain(|key, _| !is_volume_option(key));
+                // A named volume outlives the task, so a new task wouldn't apply any label.
+                let is_named = !mount.source.is_empty();
+                volume.labels.retain(|key, _| !is_named && !is_volume_option(key));
                 *volume.fields = LabelFields::default();
             }
             mount.volume.take_if(|it| *it == VolumeOptions::default());

@@ -36,11 +36,17 @@ pub struct Volume {
     pub id: VolumeId,
     /// Versions and times.
     pub meta: Meta,
-    /// Its name, which is case-sensitive, and its labels. The first ones are those of the mount that
-    /// first named it.
+    /// Its name, which is case-sensitive, and the labels in force. Where they differ from
+    /// [`Self::declared`], a command has overridden the declaration.
     pub annotations: Annotations,
-    /// The stack of the service that first named it; empty without one.
+    /// The labels that deploys and mounts have last declared, including the scope. No rollback or restore
+    /// changes them.
+    pub declared: BTreeMap<String, String>,
+    /// The stack of the service that first named it, or the one that has adopted it; empty without one.
     pub stack: String,
+    /// Its stacks before each adoption, with an empty name for none. Its earlier snapshots and backups
+    /// have these names.
+    pub former_stacks: Vec<String>,
     /// Whether the cluster has one copy, or each node has its own.
     pub scope: VolumeScope,
     /// The slot of the task that first named it. Names with `{{.Task.Slot}}` depend on it.

@@ -86,6 +86,8 @@ pub fn volume(node: NodeId) -> Volume {
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        declared: Default::default(),
+        former_stacks: Vec::new(),
         images: Vec::new(),
         node: Some(node),
         removed_hostname: String::new(),

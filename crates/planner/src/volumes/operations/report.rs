@@ -258,6 +258,8 @@ fn restored_volume(
         id: ids.draw(),
         meta: Meta::default(),
         annotations: Annotations { name, ..Annotations::default() },
+        declared: Default::default(),
+        former_stacks: Vec::new(),
         anonymous_path: String::new(),
         images: Vec::new(),
         node: Some(operation.node),

@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault};
 use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::labels::Kind;
-use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
+use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress, VolumeActivity,
 };
@@ -22,9 +22,10 @@ use super::failover::{as_move, standby_node};
 use super::running::{Running, VolumeDecision, ended};
 use super::{obsolete, restore, retry, whole_stack};
 use crate::fit::services::best_node_for;
-use crate::mounts::{Mounter, options, users_of};
+use crate::mounts::{Mounter, users_of};
 use crate::node_names::{hostname, node_name};
 use crate::volumes::backup_hook;
+use crate::volumes::declaration::declared_labels;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
 use crate::volumes::history::stack_revision;
@@ -248,19 +249,23 @@ fn start_on_new_volume(
 /// A volume that an operation creates. It has the options of the stack's mounts, and gets its slot from its
 /// first task.
 pub(crate) fn empty_volume(view: &Snapshot, id: VolumeId, name: &str, stack: &str) -> Volume {
-    let mut labels = BTreeMap::new();
+    let mut declared = BTreeMap::new();
     for user in
         users_of(view, name, 1).into_iter().filter(|it| it.spec.annotations.stack() == stack)
     {
         for mount in Mounter::of_service(user).mounts_of(name, 1) {
-            labels.extend(options(&mount.labels));
+            declared.extend(declared_labels(&mount.labels));
         }
     }
+    let mut labels = declared.clone();
+    labels.remove(SCOPE_LABEL);
     Volume {
         id,
         meta: Meta::default(),
         annotations: Annotations::of(Kind::Volume, name.to_owned(), labels),
+        declared,
         stack: stack.to_owned(),
+        former_stacks: Vec::new(),
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),

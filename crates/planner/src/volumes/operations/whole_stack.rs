@@ -61,7 +61,7 @@ pub(super) fn start(
         } else if is_backup {
             format!("stack {stack} has no volumes: `swarm volume ls` lists the volumes")
         } else {
-            format!("no volume of stack {stack} has history: add the label {HISTORY_LABEL}")
+            no_history(view, stack)
         });
     }
     if !is_backup && volumes.iter().any(|it| it.activity.snapshot.is_some()) {
@@ -75,6 +75,16 @@ pub(super) fn start(
     changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
     budget::admit(view, request, &volumes, &mut decision, now)?;
     Ok(decision)
+}
+
+/// The refusal of a restore point. A label wouldn't help a volume outside the stack.
+fn no_history(view: &Snapshot, stack: &str) -> String {
+    let mut lines =
+        vec![format!("no volume of stack {stack} has history: add the label {HISTORY_LABEL}")];
+    for volume in volumes_of(view, stack).into_iter().filter(|it| it.stack != stack) {
+        lines.push(format!("volume {} doesn't belong to this stack", volume.name()));
+    }
+    lines.join("; ")
 }
 
 /// The volumes that the stack owns or its tasks mount, sorted by name.

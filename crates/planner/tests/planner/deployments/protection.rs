@@ -1,13 +1,14 @@
-//! What rollbacks do to the labels that protect a volume.
+//! Deploys declare the labels and the stack of a volume, and rollbacks change neither.
 
 use std::collections::BTreeMap;
 
-use swarm_planner::as_proposed;
-use swarm_types::object::deployment::DataEffectKind::{Interrupted, Unprotected};
+use swarm_planner::{as_proposed, update_labels};
+use swarm_types::object::deployment::DataEffectKind::{Adopted, Interrupted, Taken, Unprotected};
 use swarm_types::object::volume_operation::BackupRecord;
 use swarm_types::spec::mount::VolumeOptions;
-use swarm_types::{Timestamp, Volume};
+use swarm_types::{Meta, Rights, Role, Stacks, Timestamp, User, Volume};
 
+use super::admission::as_deployer;
 use super::writers::writer;
 use super::*;
 
@@ -35,48 +36,47 @@ fn assert_labels(rig: &Rig, text: &str) {
     assert_eq!(pg(rig).policy(), &expected.fields.policy, "{text}");
 }
 
+/// Files that declare the volume `pg` as their own, as a compose file does unless it is external.
+fn owning(text: &str) -> StackSpec {
+    let mut db = labeled_db("db:1", text);
+    let options = container(&mut db.spec).mounts[0].volume.as_mut().expect("it has labels");
+    options.labels.insert(NAMESPACE_LABEL.to_owned(), "s".to_owned());
+    stack([db])
+}
+
+/// Stack `s` runs on the volume `pg`, which belongs to `owner`. User dora deploys `s`.
+fn on_volume_of(owner: &str) -> Rig {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&owning(""));
+    let Volume { id, declared, .. } = pg(&rig);
+    rig.world.change(Change::DeclareVolume {
+        volume: id,
+        stack: owner.to_owned(),
+        labels: declared,
+    });
+    let user = User {
+        id: rig.ids.draw(),
+        meta: Meta::default(),
+        annotations: Annotations { name: "dora".to_owned(), ..Annotations::default() },
+        rights: Rights::new(Role::Deployer, Stacks::Only(["s".to_owned()].into())),
+        expires_at: None,
+        oidc: None,
+        token: None,
+        keys: Vec::new(),
+    };
+    rig.world.change(Change::CreateUser(Box::new(user)));
+    rig
+}
+
 #[test]
-fn manual_rollback_keeps_each_protection_and_returns_other_labels() {
+fn manual_rollback_changes_no_label_and_a_deploy_of_the_earlier_files_does() {
     let dump = "backup.schedule=@daily backup.before=dump backup.path=dumps";
-    let failover = "volume.standby=5m volume.auto-failover=15m";
-    for (earlier, current, expected, kept) in [
-        ("", dump, dump, "backup schedule"),
-        ("backup.schedule=@daily", dump, dump, "pre-backup command"),
-        ("", "backup.keep=all", "backup.keep=all", "backup retention"),
-        (
-            "backup.keep=monthly=12",
-            "backup.keep=last=1",
-            "backup.keep=last=1,monthly=12",
-            "backup retention",
-        ),
-        (
-            "backup.keep=all",
-            "backup.schedule=@daily",
-            "backup.schedule=@daily backup.keep=all",
-            "backup schedule",
-        ),
-        (
-            "backup.keep=monthly=12",
-            "backup.schedule=@daily backup.keep=last=1",
-            "backup.schedule=@daily backup.keep=last=1,monthly=12",
-            "backup schedule",
-        ),
-        (
-            "",
-            "backup.schedule=@daily backup.keep=last=1",
-            "backup.schedule=@daily backup.keep=last=1",
-            "backup schedule",
-        ),
-        ("", "volume.history=1h volume.max-pause=9s", "volume.history=1h", "history"),
-        ("volume.history=1h", "volume.history=2h", "volume.history=2h", "older history"),
-        ("", failover, failover, "standby copy"),
-        ("volume.standby=1h", failover, failover, "automatic failover"),
-        (
-            "backup.schedule=@daily",
-            "volume.history=1h",
-            "backup.schedule=@daily volume.history=1h",
-            "history",
-        ),
+    for (earlier, current) in [
+        ("", dump),
+        ("backup.keep=monthly=12", "backup.keep=last=1"),
+        ("volume.max-pause=5s", "volume.max-pause=9s"),
+        ("volume.history=1h", "volume.history=2h"),
+        ("backup.schedule=@daily", ""),
     ] {
         for is_of_stack in [true, false] {
             let mut rig = Rig::with_disk();
@@ -89,14 +89,86 @@ fn manual_rollback_keeps_each_protection_and_returns_other_labels() {
             } else {
                 rig.admit(Submission::RollBackService(db.id, db.meta.spec_version))
             };
-            let plan = plan.expect(kept);
+            let plan = plan.expect(current);
             rig.propose(&plan);
 
-            assert_labels(&rig, expected);
-            let notice = format!("volume pg keeps its {kept}:");
-            assert!(plan.warnings.iter().any(|it| it.starts_with(&notice)), "{:?}", plan.warnings);
-            assert!(plan.data_effects.iter().all(|it| it.kind != Unprotected), "{kept}");
+            assert_labels(&rig, current);
+            let notice = "volume pg keeps its labels:";
+            assert!(plan.warnings.iter().any(|it| it.starts_with(notice)), "{:?}", plan.warnings);
+            // The restored spec has the earlier labels, but an update that leaves them declares nothing.
+            rig.update("db", |spec| spec.task.force_update += 1);
+            assert_labels(&rig, current);
+            rig.submit(&stack([labeled_db("db:1", earlier)]), DeployOptions::default());
+            assert_labels(&rig, earlier);
         }
+    }
+}
+
+#[test]
+fn override_lasts_until_the_files_change_that_label() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&owning("volume.max-pause=5s"));
+    let set = [("swarm.volume.max-pause".to_owned(), "9s".to_owned())].into();
+    let decision = update_labels(&rig.world.view(), &pg(&rig), &set, &[]).unwrap();
+    rig.world.change_all(decision.changes);
+
+    rig.deploy(&owning("volume.max-pause=5s volume.rate-limit=1m"));
+    assert_labels(&rig, "volume.max-pause=9s volume.rate-limit=1m");
+
+    rig.deploy(&owning("volume.max-pause=6s"));
+    assert_labels(&rig, "volume.max-pause=6s");
+}
+
+#[test]
+fn changed_labels_are_in_the_plan_and_replace_no_task() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&owning(""));
+    let mut files = owning("backup.schedule=@daily");
+    let options = container(&mut files.services[0].spec).mounts[0].volume.as_mut().unwrap();
+    options.labels.insert("team".to_owned(), "web".to_owned());
+
+    let plan = rig.plan(&files, DeployOptions::default()).unwrap();
+
+    let volume = plan.objects.iter().find(|it| it.kind == "volume").expect("it is listed");
+    assert_eq!(volume.changed_labels, ["swarm.backup.schedule", "team"]);
+    assert!(plan.objects.iter().all(|it| it.replaced_tasks.is_empty()), "{:?}", plan.objects);
+}
+
+#[test]
+fn admin_adopts_a_declared_volume_and_the_plan_names_who_gains_access() {
+    for (owner, kind, data) in [
+        ("", Adopted, "volume pg (gives access to user dora)"),
+        ("old", Taken, "volume pg from stack old (gives access to user dora)"),
+    ] {
+        for labels in ["", "backup.schedule=@daily"] {
+            let mut rig = on_volume_of(owner);
+
+            let plan = rig.submit(&owning(labels), DeployOptions::default());
+
+            let [effect] = &plan.data_effects[..] else { panic!("{:?}", plan.data_effects) };
+            assert_eq!((effect.kind, effect.data.as_str()), (kind, data));
+            assert_eq!(effect.is_loss(), kind == Taken);
+            assert_eq!(pg(&rig).stack, "s");
+            assert_eq!(pg(&rig).former_stacks, [owner]);
+            assert_labels(&rig, labels);
+        }
+    }
+}
+
+#[test]
+fn external_volume_a_deployer_and_a_rollback_adopt_nothing() {
+    for owner in ["", "old"] {
+        let mut rig = on_volume_of(owner);
+        rig.deploy(&stack([labeled_db("db:2", "")]));
+        assert_eq!(pg(&rig).stack, owner);
+        rig.roll_back(RollbackTarget::Revision(1));
+        assert_eq!(pg(&rig).stack, owner);
+
+        let mut rig = as_deployer(on_volume_of(owner));
+        if let Ok(plan) = rig.plan(&owning(""), DeployOptions::default()) {
+            rig.propose(&plan);
+        }
+        assert_eq!(pg(&rig).stack, owner);
     }
 }
 
@@ -121,16 +193,15 @@ fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
 }
 
 #[test]
-fn automatic_rollback_undoes_the_labels_of_its_release_but_expires_no_history() {
+fn automatic_rollback_keeps_the_labels_that_its_release_declared() {
     let files = |text: &str, web: &str| stack([labeled_db("db:1", text), service("web", web)]);
     let mut rig = Rig::with_disk();
-    rig.deploy(&files("backup.schedule=@daily", "web:1"));
+    rig.deploy(&files("", "web:1"));
 
-    let state = rig.deploy(&files("backup.before=dump volume.history=1h", "web:crash"));
+    let state = rig.deploy(&files("backup.schedule=@daily volume.history=1h", "web:crash"));
 
     assert_eq!(state, DeploymentState::RolledBack);
-    assert_labels(&rig, "backup.schedule=@daily");
-    assert_eq!(pg(&rig).history(), Some(3600 * SECOND));
+    assert_labels(&rig, "backup.schedule=@daily volume.history=1h");
 }
 
 #[test]

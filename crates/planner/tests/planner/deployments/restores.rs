@@ -364,7 +364,7 @@ fn restore_keeps_the_pre_backup_command_and_says_so() {
 
     assert_eq!(pg(&rig).policy().before.as_deref(), Some("dump"));
     let warnings = plan.start.warnings.concat();
-    assert!(warnings.contains("volume pg keeps its pre-backup command"), "{warnings}");
+    assert!(warnings.contains("volume pg keeps its labels"), "{warnings}");
 }
 
 #[test]

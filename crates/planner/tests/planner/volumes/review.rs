@@ -156,7 +156,10 @@ fn only_a_changed_label_changes_the_scope() {
         let changes = review.expect("the label allows a global service").changes;
         assert!(matches!(
             changes[..],
-            [Change::SetVolumeScope { scope: VolumeScope::PerNode, .. }]
+            [
+                Change::SetVolumeScope { scope: VolumeScope::PerNode, .. },
+                Change::DeclareVolume { .. }
+            ]
         ));
     }
 

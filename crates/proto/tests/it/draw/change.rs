@@ -153,6 +153,9 @@ cases! {
         },
         |from| Change::AddTaskVolumes(from.draw(), from.draw()),
         |from| Change::SetVolumeLabels(from.draw(), from.draw()),
+        |from| Change::DeclareVolume {
+            volume: from.draw(), stack: from.draw(), labels: from.draw()
+        },
         |from| Change::SetVolumeActivity(from.draw(), from.draw()),
         |from| Change::CreateDeployment(from.draw()),
         |from| Change::SetDeploymentStatus(from.draw(), from.draw()),

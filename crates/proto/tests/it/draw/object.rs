@@ -143,7 +143,7 @@ fields! {
     Config { id, meta, spec }
     Volume {
         id, meta, annotations, stack, scope, slot, anonymous_path, node, removed_hostname,
-        generation, copy, images, activity
+        generation, copy, images, activity, declared, former_stacks
     }
     Deployment {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,

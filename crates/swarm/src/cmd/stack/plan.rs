@@ -24,8 +24,8 @@ pub(crate) struct PlanArgs {
     /// Change nothing, and print the plan; exit code 2 if anything would change
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask. Without a terminal, a deploy needs this to leave data behind, or to drop a backup
-    /// schedule, history or standby copy
+    /// Do not ask. Without a terminal, a deploy needs this to leave data behind, to take another
+    /// stack's volume, or to drop a backup schedule, history or standby copy
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -149,7 +149,9 @@ impl Plan {
         let dropped = self.data(DataEffectKind::Unprotected);
         let left = (!left.is_empty()).then(|| format!("leaves the data in {} behind", list(left)));
         let dropped = (!dropped.is_empty()).then(|| format!("drops the {}", list(dropped)));
-        left.into_iter().chain(dropped).collect()
+        let taken = self.data(DataEffectKind::Taken);
+        let taken = (!taken.is_empty()).then(|| format!("takes {}", list(taken)));
+        left.into_iter().chain(dropped).chain(taken).collect()
     }
 
     /// The data with this effect, as the plan names it.
@@ -183,6 +185,8 @@ impl Plan {
             ("waits for", named(&|it| it.action == DeployAction::Await)),
             ("blocked", self.outcome.blocked_by.iter().cloned().collect()),
             ("interrupts", self.data(DataEffectKind::Interrupted)),
+            ("adopts", self.data(DataEffectKind::Adopted)),
+            ("takes", self.data(DataEffectKind::Taken)),
             ("starts empty", self.data(DataEffectKind::StartsEmpty)),
             ("leaves behind", self.data(DataEffectKind::LeftBehind)),
             ("drops", self.data(DataEffectKind::Unprotected)),
@@ -207,8 +211,11 @@ impl Plan {
         }
     }
 
-    /// The settings of a service that change.
+    /// The settings of a service, or the labels of a volume, that change.
     pub(super) fn settings(&self, object: &PlannedObject, values: ShowValues) -> Vec<String> {
+        if !object.changed_labels.is_empty() {
+            return object.changed_labels.iter().map(|key| format!("label {key}")).collect();
+        }
         let present = self.present.iter().find(|it| it.spec.annotations.name == object.name);
         let Some((present, spec)) = present.zip(object.spec.as_ref()) else {
             return Vec::new();

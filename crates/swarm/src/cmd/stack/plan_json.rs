@@ -40,6 +40,8 @@ fn data(it: &DataEffect) -> Value {
         DataEffectKind::StartsEmpty => "starts empty",
         DataEffectKind::LeftBehind => "left behind",
         DataEffectKind::Unprotected => "unprotected",
+        DataEffectKind::Adopted => "adopted",
+        DataEffectKind::Taken => "taken",
     };
     json!({ "Effect": effect, "Service": it.service, "Data": it.data })
 }

@@ -76,6 +76,7 @@ fn with_status(
         "ID": volume.id.as_str(),
         "Scope": volume.scope.as_str(),
         "Stack": volume.stack,
+        "DeclaredLabels": volume.declared,
         "Node": tracked.hostname,
         "NodeID": tracked.node.as_ref().map_or("", NodeId::as_str),
         "Generation": volume.generation,

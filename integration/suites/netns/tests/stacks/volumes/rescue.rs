@@ -23,7 +23,7 @@ fn documented(guide: &str, heading: &str) -> String {
 
 impl Rig {
     /// Runs a script in the folder of the commands, with `swarm` on its path.
-    fn sh(&self, script: &str) -> Ran {
+    pub(super) fn sh(&self, script: &str) -> Ran {
         let programs = program().parent().unwrap().display().to_string();
         let output = Command::new("unshare")
             .args(["--mount", "sh", "-ec", &format!("PATH={programs}:$PATH\n{script}")])

@@ -1,5 +1,6 @@
 //! Mistakes with data are undone from a volume's history.
 
+mod adoption;
 mod deployers;
 mod two_nodes;
 

@@ -1,0 +1,235 @@
+//! What a request declares about the volumes that it mounts: their labels, their scope and their stack.
+//!
+//! A mount's labels only carry the declaration to the managers. The volume's record keeps it, and the next
+//! declaration is compared with that record. Rollbacks and restores declare nothing, so the labels in
+//! the specs that they bring back have no effect on a tracked volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::labels::{Kind, check};
+use swarm_types::notice::Notice;
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::StackSpec;
+use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
+use swarm_types::{Change, ServiceId, Volume};
+
+use super::labels::check_scope;
+use super::release::slots_in;
+use super::review::scope_change;
+use crate::mounts::{Mounter, TrackedMount};
+use crate::sizes::check_volume_labels;
+
+type Labels = BTreeMap<String, String>;
+
+/// Maximum number of slots that are tried for the digits in a name.
+const MAX_SLOTS: usize = 8;
+
+/// A user's request that declares volumes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Declarer<'a> {
+    /// The files of a deploy. `None` for a request about one service, as `docker stack deploy` makes them.
+    pub(crate) files: Option<&'a StackSpec>,
+    /// Only an admin's request gives a volume to a stack.
+    pub(crate) is_admin: bool,
+}
+
+/// The new declaration of a tracked volume.
+pub(super) struct Declaration<'v> {
+    pub(super) volume: &'v Volume,
+    stack: String,
+    labels: Labels,
+}
+
+/// The labels of a mount that [`Volume::declared`] records: all but the bookkeeping of Docker and Swarm.
+pub(crate) fn declared_labels(labels: &Labels) -> Labels {
+    let is_internal = |key: &str| key.starts_with("com.docker.") || key.starts_with("swarm.");
+    let mut declared = labels.clone();
+    declared.retain(|key, _| is_volume_option(key) || !is_internal(key));
+    declared
+}
+
+impl Declarer<'_> {
+    /// The declarations that differ from their records, for the volumes that the `new` spec mounts.
+    pub(super) fn declarations<'v>(
+        self,
+        view: &'v Snapshot,
+        id: ServiceId,
+        old: Option<&ServiceSpec>,
+        new: &ServiceSpec,
+    ) -> Vec<Declaration<'v>> {
+        let mut declarations = Vec::new();
+        if !Mounter::of_spec(id, new).may_have_volumes(view) {
+            return declarations;
+        }
+        let own_stack = new.annotations.stack();
+        for volume in view.volumes() {
+            let mounts = mounts_of(volume, id, new);
+            let is_claimed = mounts.iter().any(|mount| claims(mount, own_stack))
+                || is_automatic(volume, view, id, new);
+            if mounts.is_empty() && !is_claimed {
+                continue;
+            }
+            let is_adopted = is_claimed && self.may_adopt(view, volume, own_stack);
+            let stack = if is_adopted { own_stack } else { volume.stack.as_str() };
+            let labels = match self.files {
+                _ if mounts.is_empty() => volume.declared.clone(),
+                Some(files) if files.name == stack => of_files(view, volume, files),
+                _ => {
+                    let earlier = old.map(|old| mounts_of(volume, id, old)).unwrap_or_default();
+                    of_one_service(volume, &earlier, &mounts)
+                }
+            };
+            if is_adopted || labels != volume.declared {
+                declarations.push(Declaration { volume, stack: stack.to_owned(), labels });
+            }
+        }
+        declarations
+    }
+
+    fn may_adopt(self, view: &Snapshot, volume: &Volume, stack: &str) -> bool {
+        if !self.is_admin || stack.is_empty() || volume.stack == stack {
+            return false;
+        }
+        // A fork's data ends with it, and never mixes with that of another stack.
+        if view.fork_of(stack).is_some() || view.fork_of(&volume.stack).is_some() {
+            return false;
+        }
+        // Only a deploy has a plan, in which the admin can agree to take another stack's volume.
+        volume.stack.is_empty() || self.files.is_some()
+    }
+}
+
+impl Declaration<'_> {
+    /// The scope that the volume changes to. A label that stays the same doesn't undo `swarm volume update`.
+    pub(super) fn new_scope(&self) -> Option<VolumeScope> {
+        let scope = VolumeScope::of_labels(&self.labels)?;
+        let is_redeclared = VolumeScope::of_labels(&self.volume.declared) != Some(scope);
+        (is_redeclared && scope != self.volume.scope).then_some(scope)
+    }
+
+    /// The changes that record it and put it into force. An error is a message for the user.
+    pub(super) fn changes(self, view: &Snapshot) -> Result<Vec<Change>, String> {
+        let volume = self.volume;
+        let name = volume.name();
+        if self.stack != volume.stack
+            && let Some(restore) = view.restore_in_progress(&volume.stack)
+        {
+            return Err(format!("volume {name} cannot leave its stack now: {restore}"));
+        }
+        let mut labels = volume.annotations.labels.clone();
+        apply_difference(&mut labels, &volume.declared, &self.labels);
+        labels.remove(SCOPE_LABEL);
+        if self.stack != volume.stack {
+            labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.clone());
+        }
+        let mut changes = Vec::new();
+        if let Some(scope) = self.new_scope() {
+            // The volume may also have labels from `swarm volume update`.
+            check_scope(name, scope, &labels)?;
+            changes.push(scope_change(view, volume, scope));
+        }
+        if labels != volume.annotations.labels {
+            check_volume_labels(&labels)?;
+            check(Kind::Volume, &labels).map_err(|why| format!("volume {name}: {why}"))?;
+            let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
+            changes.push(Change::SetVolumeLabels(volume.id, labels));
+        }
+        changes.push(Change::DeclareVolume {
+            volume: volume.id,
+            stack: self.stack,
+            labels: self.labels,
+        });
+        Ok(changes)
+    }
+}
+
+/// A notice for each volume whose labels a rollback from `current` to `earlier` seems to change.
+pub(super) fn kept_labels(
+    view: &Snapshot,
+    id: ServiceId,
+    current: &ServiceSpec,
+    earlier: &ServiceSpec,
+) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    if Mounter::of_spec(id, earlier).volume_mounts().next().is_none() {
+        return notices;
+    }
+    for volume in view.volumes() {
+        let mounts = mounts_of(volume, id, earlier);
+        let labels = labels_of(&mounts);
+        if mounts.is_empty() || labels == volume.declared {
+            continue;
+        }
+        if labels != labels_of(&mounts_of(volume, id, current)) {
+            notices.push(Notice::about(volume.name(), |name| {
+                format!("volume {name} keeps its labels: to change them, use `swarm volume update`")
+            }));
+        }
+    }
+    notices
+}
+
+/// Whether the mount declares its volume as the stack's own. The mount of an external volume has no labels.
+fn claims(mount: &TrackedMount, stack: &str) -> bool {
+    mount.labels.get(NAMESPACE_LABEL).is_some_and(|it| it == stack)
+}
+
+/// Whether the volume is named after the service, for an anonymous mount or a `VOLUME` of its image.
+fn is_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> bool {
+    let name = volume.name();
+    if !name.starts_with(&spec.annotations.name) || volume.stack == spec.annotations.stack() {
+        return false;
+    }
+    let mounter = Mounter::of_spec(id, spec);
+    let mut mounts = slots(volume).flat_map(|slot| mounter.planned_in(view, slot));
+    mounts.any(|mount| mount.is_anonymous && mount.name == name)
+}
+
+fn mounts_of(volume: &Volume, id: ServiceId, spec: &ServiceSpec) -> Vec<TrackedMount> {
+    let mounter = Mounter::of_spec(id, spec);
+    slots(volume).flat_map(|slot| mounter.mounts_of(volume.name(), slot)).collect()
+}
+
+/// The slots in which a spec may mount the volume. An imported or restored one gets its slot only with its
+/// first task.
+fn slots(volume: &Volume) -> impl Iterator<Item = u64> {
+    slots_in(volume.name()).filter(|slot| *slot > 1).take(MAX_SLOTS).chain([volume.slot])
+}
+
+fn labels_of(mounts: &[TrackedMount]) -> Labels {
+    mounts.iter().flat_map(|mount| declared_labels(&mount.labels)).collect()
+}
+
+/// The files of the volume's own stack declare all of its labels.
+fn of_files(view: &Snapshot, volume: &Volume, files: &StackSpec) -> Labels {
+    let mut labels = Labels::new();
+    for spec in files.services.iter().map(|it| &it.spec) {
+        if let Some(service) = view.service_by_name(&spec.annotations.name) {
+            labels.extend(labels_of(&mounts_of(volume, service.id, spec)));
+        }
+    }
+    labels
+}
+
+/// One service declares only the labels that its request changes. Other services may declare more, and a
+/// client that scales a service sends back whatever labels its spec has.
+fn of_one_service(volume: &Volume, earlier: &[TrackedMount], mounts: &[TrackedMount]) -> Labels {
+    let mut labels = volume.declared.clone();
+    apply_difference(&mut labels, &labels_of(earlier), &labels_of(mounts));
+    labels
+}
+
+/// Sets or removes each label that differs between `before` and `after`.
+fn apply_difference(labels: &mut Labels, before: &Labels, after: &Labels) {
+    for key in BTreeSet::from_iter(before.keys().chain(after.keys())) {
+        if before.get(key) == after.get(key) {
+            continue;
+        }
+        match after.get(key) {
+            Some(value) => labels.insert(key.clone(), value.clone()),
+            None => labels.remove(key),
+        };
+    }
+}
