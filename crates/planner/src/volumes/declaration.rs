@@ -145,24 +145,32 @@ impl Declaration<'_> {
     }
 }
 
-/// A notice for each volume whose labels a rollback from `current` to `earlier` seems to change.
+/// A notice for each volume that doesn't get the labels which the `new` spec shows. That happens with a
+/// rollback, and with a later request about that service, which sends those labels back.
 pub(super) fn kept_labels(
     view: &Snapshot,
     id: ServiceId,
-    current: &ServiceSpec,
-    earlier: &ServiceSpec,
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+    declarations: &[Declaration<'_>],
 ) -> Vec<Notice> {
     let mut notices = Vec::new();
-    if Mounter::of_spec(id, earlier).volume_mounts().next().is_none() {
+    if Mounter::of_spec(id, new).volume_mounts().next().is_none() {
         return notices;
     }
     for volume in view.volumes() {
-        let mounts = mounts_of(volume, id, earlier);
-        let labels = labels_of(&mounts);
-        if mounts.is_empty() || labels == volume.declared {
+        let mounts = mounts_of(volume, id, new);
+        if mounts.is_empty() {
             continue;
         }
-        if labels != labels_of(&mounts_of(volume, id, current)) {
+        let declaration = declarations.iter().find(|it| it.volume.id == volume.id);
+        let declared = declaration.map_or(&volume.declared, |it| &it.labels);
+        // What the spec claims: its labels, and none of those that the old spec had beyond them.
+        let mut shown = declared.clone();
+        let new_labels = labels_of(&mounts);
+        apply_difference(&mut shown, &labels_of(&mounts_of(volume, id, old)), &new_labels);
+        shown.extend(new_labels);
+        if shown != *declared {
             notices.push(Notice::about(volume.name(), |name| {
                 format!("volume {name} keeps its labels: to change them, use `swarm volume update`")
             }));

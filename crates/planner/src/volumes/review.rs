@@ -63,11 +63,17 @@ pub(crate) fn review_declared(
     new: &ServiceSpec,
     declarer: Option<Declarer<'_>>,
 ) -> Result<VolumeReview, String> {
-    if let Some(declarer) = declarer {
-        return review(view, id, old, new, declarer.declarations(view, id, old, new));
-    }
-    let mut reviewed = review(view, id, old, new, Vec::new())?;
-    reviewed.warnings.extend(old.into_iter().flat_map(|old| kept_labels(view, id, old, new)));
+    let declarations = match declarer {
+        Some(declarer) => declarer.declarations(view, id, old, new),
+        None => Vec::new(),
+    };
+    let has_files = declarer.is_some_and(|declarer| declarer.files.is_some());
+    let notices = match old {
+        Some(old) if !has_files => kept_labels(view, id, old, new, &declarations),
+        _ => Vec::new(),
+    };
+    let mut reviewed = review(view, id, old, new, declarations)?;
+    reviewed.warnings.extend(notices);
     Ok(reviewed)
 }
 

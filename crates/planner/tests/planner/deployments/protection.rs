@@ -96,6 +96,11 @@ fn manual_rollback_changes_no_label_and_a_deploy_of_the_earlier_files_does() {
             let notice = "volume pg keeps its labels:";
             assert!(plan.warnings.iter().any(|it| it.starts_with(notice)), "{:?}", plan.warnings);
             // The restored spec has the earlier labels, but an update that leaves them declares nothing.
+            let db = rig.service("db");
+            let update = Submission::UpdateService(db.id, db.meta.spec_version, db.spec.clone());
+            let warnings = rig.admit(update).expect(current).warnings;
+            let says_so = warnings.iter().any(|it| it.starts_with(notice));
+            assert_eq!(says_so, !earlier.is_empty(), "{earlier}: {warnings:?}");
             rig.update("db", |spec| spec.task.force_update += 1);
             assert_labels(&rig, current);
             rig.submit(&stack([labeled_db("db:1", earlier)]), DeployOptions::default());
