@@ -7,9 +7,9 @@ use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service, Volume};
 
-use super::nodes;
 use super::volumes::{key, lost_writes_key, of_volume, standby_cause};
 use super::wording::service_fault;
+use super::{expected, nodes};
 use crate::node_names::hostname;
 use crate::volumes::failover::{blocker, few_managers};
 use crate::volumes::fails_over_by_itself;
@@ -77,8 +77,13 @@ fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Prob
     };
     let blocked = blocker(view, volume, now).filter(|_| status.state == VolumeState::Ready);
     let blocked = blocked
+        .filter(|why| !expected::is_blocker(view, volume, why, now))
         .map(|why| Problem { cause: standby_cause(view, volume), ..problem("no_failover", why) });
-    blocked.into_iter().chain(few_managers(view).map(|why| problem("few_managers", why))).collect()
+    let mut all = Vec::from_iter(blocked);
+    if !expected::has_just_grown(view, now) {
+        all.extend(few_managers(view).map(|why| problem("few_managers", why)));
+    }
+    all
 }
 
 /// The watchdog kills a task whose daemon stays stopped, and no agent reports that.

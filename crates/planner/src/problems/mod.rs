@@ -9,6 +9,7 @@ mod certificates;
 mod cluster;
 mod dependencies;
 mod drill;
+mod expected;
 mod failovers;
 mod history;
 mod jobs;
@@ -62,6 +63,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(requests::problems(view, observed));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));
+    expected::drop_symptoms(view, observed, &statuses, &mut all);
     repository::link(&mut all);
     drill::revise(view, &mut all);
     causes::link(view, observed, &statuses, &mut all);

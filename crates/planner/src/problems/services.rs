@@ -401,6 +401,8 @@ fn failed_deployment(
     let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);
     let cause = candidates.find(|key| keys.contains(key));
     let is_broken = status.state != DeploymentState::RolledBack && cause.is_some();
+    // Each failed revision has its own key, so that it gets its own alert.
+    let key = format!("stack/{stack}/revision/{revision}");
     Some(Problem {
         severity: if is_broken { Severity::Fault } else { Severity::Warning },
         stack: stack.to_owned(),
@@ -408,6 +410,6 @@ fn failed_deployment(
         advice,
         cause,
         fault: failure.map(|it| it.fault.to_fault()),
-        ..fault(format!("stack/{stack}"), ProblemKind::DeploymentFailed, stack, &text)
+        ..fault(key, ProblemKind::DeploymentFailed, stack, &text)
     })
 }

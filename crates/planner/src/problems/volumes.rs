@@ -14,7 +14,7 @@ use swarm_types::{ClockReading, Volume, VolumeId};
 
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
-use super::{failovers, members, nodes, pools};
+use super::{expected, failovers, members, nodes, pools};
 use crate::volumes::operations::last_failure;
 use crate::volumes::pool::{is_pooled, pending_conversions};
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
@@ -52,7 +52,8 @@ pub(super) fn problems(
         backup.retain(|_| !view.is_drill());
         // The damage explains any failed check, and its advice is the most complete.
         let backup = Vec::from_iter(damage(volume).into_iter().chain(backup));
-        let standby = status.standby_faults(clock.now);
+        let mut standby = status.standby_faults(clock.now);
+        standby.retain(|fault| !expected::is_standby_fault(view, volume, fault, clock.now));
         let with_outlook = |it| failovers::with_outlook(view, volume, observed.now, it);
         let faults = [
             (unavailable(status).map(with_outlook), cause.clone()),

@@ -256,7 +256,8 @@ fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
     let reasons: Vec<_> = rig.newest().failures.iter().map(|it| it.fault.to_fault().code).collect();
     assert_eq!(reasons, ["tasks_failed", "rollback_refused"]);
     assert_eq!(rig.service("worker").spec.image(), "worker:crash");
-    let problem = rig.world.problems().into_iter().find(|it| it.key == "stack/s").unwrap();
+    let problems = rig.world.problems();
+    let problem = problems.iter().find(|it| it.key == "stack/s/revision/2").unwrap();
     assert!(problem.text.contains("; not rolled back: port '80'"), "{problem:?}");
     assert!(problem.advice.contains("`swarm stack rollback --revision 1 s`"), "{problem:?}");
     assert_eq!(rig.newest().target_revision, 1);
@@ -463,7 +464,7 @@ fn pruned_sidecar_of_a_deployer_blocks_host_access_before_and_after_its_rollback
 
 #[test]
 fn failed_release_is_not_the_cause_of_a_much_later_problem() {
-    for (seconds, expected) in [(60, Some("stack/s")), (30 * 86_400, None)] {
+    for (seconds, expected) in [(60, Some("stack/s/revision/1")), (30 * 86_400, None)] {
         let mut rig = Rig::new(1);
         assert_eq!(rig.deploy(&stack([service("app", "app:missing")])), Failed);
         rig.world.run();

@@ -247,7 +247,7 @@ fn retained_image_is_recorded_as_not_rolled_back_also_if_the_node_answers_late()
         let incidents = Incident::group(&problems);
         let root = incidents[0].root;
         let why = "service db was not rolled back: volume pg may have changed since db:crash";
-        assert_eq!(root.key, if is_deploy { "stack/s" } else { "service/db/update" });
+        assert_eq!(root.key, if is_deploy { "stack/s/revision/2" } else { "service/db/update" });
         assert!(root.text.contains(why) && root.advice.contains(" rollback "), "{root:?}");
         let effects = incidents[0].effects.iter().map(|it| (it.key.as_str(), it.advice.as_str()));
         assert_eq!(Vec::from_iter(effects), [("service/db", "")], "{case}");

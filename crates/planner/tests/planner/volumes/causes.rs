@@ -223,7 +223,7 @@ fn automatic_failover_is_one_warning_that_says_to_wait() {
 fn failover_neither_begins_nor_ends_another_incident() {
     let (mut rig, _) = protected();
     rig.write();
-    rig.wait(61 * SECOND);
+    rig.wait(601 * SECOND);
     rig.finish();
     rig.write();
     let roots = |rig: &Rig| {

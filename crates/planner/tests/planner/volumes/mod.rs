@@ -7,6 +7,7 @@ mod busy_rounds;
 mod causes;
 mod conversions;
 mod copies;
+mod expected;
 mod failovers;
 mod folders;
 mod forecast;

@@ -97,6 +97,25 @@ fn activation_of_the_second_node_starts_the_lease_and_the_first_round() {
 }
 
 #[test]
+fn joins_raise_warnings_only_after_their_normal_time() {
+    let late = ["volume/pg/few_managers", "volume/pg/no_failover"];
+    for (seconds, expected) in [(0, &[][..]), (500, &[]), (610, &late)] {
+        let (mut rig, db, _) = single_host();
+        join(&mut rig, Availability::Active);
+        confirm_lease(&mut rig, db);
+        join(&mut rig, Availability::Active);
+
+        rig.wait(seconds * SECOND);
+
+        let problems = rig.world.problems();
+        let standby = problems.iter().filter(|it| it.kind == ProblemKind::Standby);
+        let mut keys = Vec::from_iter(standby.map(|it| it.key.as_str()));
+        keys.sort_unstable();
+        assert_eq!(keys, expected, "{seconds}");
+    }
+}
+
+#[test]
 fn failover_needs_a_lease_that_was_confirmed_after_the_last_join() {
     for is_confirmed in [false, true] {
         let (mut rig, db, _) = single_host();

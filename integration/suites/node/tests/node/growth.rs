@@ -68,7 +68,11 @@ fn joins_start_the_lease_and_the_standby_copy_and_spread_the_replicas() {
     assert_eq!(first.running("db", 1)[0].id, db);
     until("the standby copy exists", || {
         let doctor = first.swarm(&["doctor"]);
-        let is_done = doctor.code == Some(0) && !doctor.stdout.contains("standby copy");
+        let copy =
+            first.swarm(&["volume", "inspect", "--format", "{{.Cluster.Standby.Name}}", "pg"]);
+        let is_done = copy.stdout.contains(".standby-")
+            && doctor.code == Some(0)
+            && !doctor.stdout.contains("standby copy");
         if is_done { Ok(()) } else { Err(doctor.to_string()) }
     });
 }

@@ -79,7 +79,8 @@ impl Rig {
             let status = self.cluster.volume_status("pg");
             let doctor = self.doctor("m1");
             let home = MANAGERS.into_iter().find(|it| status["Node"] == *it);
-            home.filter(|_| is_whole && !doctor.contains("may not fail over"))
+            let has_standby = status["Standby"]["Name"].as_str().is_some_and(|it| !it.is_empty());
+            home.filter(|_| is_whole && has_standby && !doctor.contains("may not fail over"))
                 .ok_or(nodes + &doctor)
         })
     }

@@ -1,0 +1,161 @@
+//! What a command does on its way isn't a problem while the command takes its normal time.
+//!
+//! A failed command has a problem of its own, and its effects are listed at once. Those of a stuck command
+//! are listed when its time is up.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::{FailoverFault, ProtectionFault};
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::problem::{Problem, ProblemKind};
+use swarm_types::{ClusterTime, Service, Volume};
+
+use super::observations::Observations;
+use super::survived::serves;
+use super::wording::service_key;
+use crate::VolumeStatus;
+use crate::needs::needed_by;
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::standby::first_round_delayed_until;
+
+/// Normal time for copying a volume, and for adding the next manager to a cluster that grows.
+const SETUP_TIME: Duration = Duration::from_secs(600);
+/// Normal time for which a command keeps the tasks of a volume stopped.
+const PAUSE_TIME: Duration = Duration::from_secs(300);
+/// Normal time after that pause until health checks and requests succeed again.
+const RESUME_TIME: Duration = Duration::from_secs(60);
+
+/// Whether the second node has just joined, so that a third may follow. Later joins don't count, because they
+/// would end warnings that return.
+pub(super) fn has_just_grown(view: &Snapshot, now: ClusterTime) -> bool {
+    let mut joins = Vec::from_iter(view.nodes().filter_map(|node| node.status.activated_at));
+    joins.sort_unstable();
+    joins.get(1).is_some_and(|at| now.since(*at) < SETUP_TIME)
+}
+
+/// Whether the standby copy has this fault only because a command replaces the volume's data.
+pub(super) fn is_standby_fault(
+    view: &Snapshot,
+    volume: &Volume,
+    fault: &ProtectionFault,
+    now: ClusterTime,
+) -> bool {
+    match fault {
+        ProtectionFault::StandbyOverdue { .. } => is_replaced(view, volume, now),
+        ProtectionFault::StandbyIncomplete { cause, .. } => is_blocker(view, volume, cause, now),
+        _ => false,
+    }
+}
+
+/// Whether the next standby round, which is on its way, removes this obstacle to a failover.
+pub(super) fn is_blocker(
+    view: &Snapshot,
+    volume: &Volume,
+    blocker: &FailoverFault,
+    now: ClusterTime,
+) -> bool {
+    if volume.activity.outcome(OperationKind::Standby).is_some_and(|last| last.fault.is_some()) {
+        return false;
+    }
+    let round = volume.activity.standby_round.as_ref();
+    let is_copying = round.is_some_and(|round| now.since(round.started_at) < SETUP_TIME);
+    match blocker {
+        FailoverFault::NoStandbyYet | FailoverFault::GroupChanged { .. } => {
+            is_copying
+                || first_round_delayed_until(view, volume, now).is_some()
+                || is_replaced(view, volume, now)
+        }
+        FailoverFault::StandbyTooOld { .. } => is_replaced(view, volume, now),
+        _ => false,
+    }
+}
+
+/// Whether a command replaces a copy in the volume's group, which holds up its rounds, or has just done so.
+fn is_replaced(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
+    VolumeGroup::of(view, volume).volumes.iter().any(|member| {
+        let mut running = member.operations().filter(|it| is_planned_switch(it.kind));
+        running.any(|it| now.since(it.started_at) < SETUP_TIME)
+            || last_pause(member).is_some_and(|pause| now.since(pause.end) < RESUME_TIME)
+    })
+}
+
+/// A failover follows a failure, so its effects are not expected.
+fn is_planned_switch(kind: OperationKind) -> bool {
+    kind.switches_copy() && kind != OperationKind::Failover
+}
+
+/// When the last successful command had stopped the volume's tasks.
+fn last_pause(volume: &Volume) -> Option<Range<ClusterTime>> {
+    let switches = volume.activity.outcomes.iter().filter(|it| is_planned_switch(it.kind));
+    let last = switches.max_by_key(|it| it.ended_at)?;
+    last.fault.is_none().then(|| last.ended_at.before(last.pause)..last.ended_at)
+}
+
+/// When a command stopped the volume's tasks; `None` unless that still explains their absence.
+fn paused_at(volume: &Volume, now: ClusterTime) -> Option<ClusterTime> {
+    let mut running = volume.operations().filter(|it| is_planned_switch(it.kind));
+    if let Some(since) = running.find_map(|it| it.stopping_since) {
+        return (now.since(since) < PAUSE_TIME).then_some(since);
+    }
+    let pause = last_pause(volume)?;
+    let is_normal = pause.end.since(pause.start) < PAUSE_TIME && now.since(pause.end) < RESUME_TIME;
+    is_normal.then_some(pause.start)
+}
+
+/// Removes the symptoms of services that a command has interrupted, or whose database it has stopped.
+pub(super) fn drop_symptoms(
+    view: &Snapshot,
+    observed: &Observations,
+    statuses: &[VolumeStatus],
+    all: &mut Vec<Problem>,
+) {
+    use ProblemKind::{
+        CrashLoop, DeploymentFailed, NotReady, RouteFailing, ShortOfTasks, Unhealthy, UpdatePaused,
+    };
+    let paused = statuses.iter().filter_map(|it| Some((it, paused_at(&it.volume, observed.now)?)));
+    let paused = Vec::from_iter(paused);
+    let keys = BTreeSet::from_iter(all.iter().map(|problem| problem.key.clone()));
+    let failed =
+        all.iter().filter(|problem| matches!(problem.kind, DeploymentFailed | UpdatePaused));
+    let failed_stacks = BTreeSet::from_iter(failed.map(|problem| problem.stack.clone()));
+    all.retain(|problem| {
+        let is_symptom =
+            matches!(problem.kind, RouteFailing | ShortOfTasks | CrashLoop | Unhealthy | NotReady);
+        if !is_symptom || failed_stacks.contains(&problem.stack) {
+            return true;
+        }
+        let Some(service) = view.service_by_name(&problem.object) else { return true };
+        // An update stops the only task first. If the next one fails or is late, the service has a problem.
+        let is_restarting = service.is_updating()
+            && !serves(view, service)
+            && !keys.contains(&service_key(&problem.object));
+        if problem.kind == RouteFailing && is_restarting {
+            return false;
+        }
+        !paused.iter().any(|(status, paused_at)| {
+            let is_older = problem.since.is_some_and(|since| since < observed.wall(*paused_at));
+            !is_older && is_explained_by(view, service, problem.kind, status)
+        })
+    });
+}
+
+/// Whether stopping the volume's tasks gives the service a problem of this kind.
+fn is_explained_by(
+    view: &Snapshot,
+    service: &Service,
+    kind: ProblemKind,
+    status: &VolumeStatus,
+) -> bool {
+    let mounts = |service: &Service| status.services.contains(&service.spec.annotations.name);
+    // A task that fails on the restored data is a failure of the command.
+    if mounts(service) {
+        return kind == ProblemKind::RouteFailing;
+    }
+    // Many compose files omit `depends_on`.
+    let stack = service.spec.annotations.stack();
+    !stack.is_empty() && stack == status.volume.stack
+        || needed_by(view, service).into_iter().any(mounts)
+}
