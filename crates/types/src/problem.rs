@@ -55,7 +55,7 @@ impl Problem {
     }
 }
 
-/// A root cause with its effects. `swarm doctor`, the page and alerts show each incident as one item.
+/// A root cause with its effects. `swarm doctor` and the page show it as one item, and it orders an alert's text.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Incident<'a> {
     /// The problem to fix.

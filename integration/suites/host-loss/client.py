@@ -130,7 +130,7 @@ class Receiver(ThreadingHTTPServer):
 def is_only_failover(alert):
     """A failover that left writes behind also goes to a receiver of faults, with its cause."""
     lines = alert.removeprefix("[faults] ").splitlines()
-    line = r"Fix: |(FAULT:|RESOLVED:|Still:|-) (node \w+ is down|volume shop_notes has failed over)"
+    line = r"Fix: |(FAULT:|RESOLVED:|Still:|Cause:|-) (node \w+ is down|volume shop_notes has failed over)"
     return "has failed over" in alert and all(re.match(line, it) for it in lines)
 
 

@@ -93,7 +93,7 @@ async fn serve(core: &Core, duty: Duty) {
         }
         let has_receiver = snapshot.alerts().iter().any(|it| it.kind != AlertKind::Heartbeat);
         let found = if has_receiver { duty.problems(core) } else { Vec::new() };
-        sightings.send_modify(|it| it.observe(found, started.elapsed(), Timestamp::now()));
+        sightings.send_modify(|it| it.observe(found, started.elapsed()));
         for alert in snapshot.alerts().iter().filter(|alert| served.insert(alert.id)) {
             senders.push(serve_alert(core, duty, alert.clone(), sightings.subscribe()));
         }

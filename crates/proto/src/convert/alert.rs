@@ -14,7 +14,7 @@ mirror!(Alert {
     sent: list
 });
 mirror!(Delivery { error: same } as { since_ns = since: time });
-mirror!(SentProblem { key: same, severity: word, text: same, cause: same });
+mirror!(SentProblem { key: same, severity: word, text: same, incident: same });
 
 words! {
     AlertKind { Json, Text, Heartbeat }

@@ -18,7 +18,7 @@ pub struct Alert {
     pub url: Sensitive,
     /// The result of the last request; `None` before the first.
     pub delivery: Option<Delivery>,
-    /// The problems of the incidents that the receiver has got, and whose end it has not got.
+    /// The problems that the receiver has got, and whose end it has not got, in the order of their messages.
     pub sent: Vec<SentProblem>,
 }
 
@@ -66,10 +66,10 @@ pub struct Delivery {
 pub struct SentProblem {
     /// As in [`Problem`](crate::problem::Problem).
     pub key: String,
-    /// For a root cause, the severity of the incident's last message. It is sent again if it gets more urgent.
+    /// The severity that the receiver knows. The problem is sent again if it gets more urgent.
     pub severity: Severity,
     /// The start of its text.
     pub text: String,
-    /// Key of the incident's root cause; `None` for the root. An effect keeps it after the cause has ended.
-    pub cause: Option<String>,
+    /// Its incident: `stack/NAME`, `node/ID` or `cluster`.
+    pub incident: String,
 }

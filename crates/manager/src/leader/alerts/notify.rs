@@ -1,72 +1,46 @@
 //! Decides which message a receiver gets next.
 //!
-//! An incident makes two messages: one when it has lasted a minute, and one when it is over. Effects that
-//! appear in between join it without a message, and stay with it after their cause has ended. An
-//! incident is sent again only if the receiver must act: a warning has become a fault, or a new effect is a
-//! fault with its own fix, such as a volume in conflict. An effect that has lost its cause while the incident
-//! lasts is an incident of its own. What a node has reported isn't over while that node is down.
+//! Each stack and each node has at most one open incident, and the cluster has one for all other problems. An
+//! incident is open while the receiver knows a problem of it, and not that problem's end. As with the groups of
+//! Alertmanager, a message waits for [`GROUP_WAIT`], and minor changes of an open incident for [`GROUP_INTERVAL`].
+//! Nothing is repeated.
+//!
+//! Causes are guesses, so they never silence a problem. They order a message, and let the incidents of a dead
+//! node and of its stacks begin in one.
 //!
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_types::Timestamp;
 use swarm_types::object::alert::{Alert, AlertKind, SentProblem};
 use swarm_types::problem::{Incident, Problem, ProblemKind, Severity};
 
-/// How long a problem lasts before it is sent.
-const MIN_AGE: Duration = Duration::from_secs(60);
-/// How long an older problem is observed before it is sent, so that its consequences can join it.
-const MIN_OBSERVATION: Duration = Duration::from_secs(10);
-/// How long an escalated warning must stay a fault before it is sent again. A returning node has faults for a
-/// moment.
-const MIN_ESCALATION: Duration = Duration::from_secs(30);
-/// How long a problem must be absent to count as resolved. A shorter absence does not restart its timer.
-const MIN_ABSENCE: Duration = Duration::from_secs(15);
-/// How long the end of an incident waits for effects that outlast their cause.
-const MAX_LINGER: Duration = Duration::from_secs(120);
-/// How long a new leader waits before it reports problems as resolved. It needs time to find unreachable
-/// managers again.
-const WARM_UP: Duration = Duration::from_secs(30);
+/// How long a problem is listed before it is sent, and how long it is absent before it is over.
+const GROUP_WAIT: Duration = Duration::from_secs(60);
+/// Replaces [`GROUP_WAIT`] for another warning in an open incident, and for an end while the incident has a fault.
+const GROUP_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of characters of a problem's text that are quoted when it is resolved.
 const MAX_SENT_TEXT: usize = 200;
 
 /// The problems that this manager has seen recently. Times count from its first look.
 #[derive(Debug, Default)]
 pub(super) struct Sightings {
-    by_key: BTreeMap<String, Sighting>,
+    /// The list of the last look.
+    present: Vec<Problem>,
+    /// By key, for each severity that the problem has reached: a fault also counts as a warning.
+    streaks: BTreeMap<(String, Severity), Streak>,
     /// The time of the last look.
     now: Duration,
 }
 
 #[derive(Debug)]
-struct Sighting {
+struct Streak {
     problem: Problem,
-    due_at: Duration,
+    /// How long it was listed in all. Gaps shorter than [`GROUP_WAIT`] don't reset it, so flapping adds up.
+    lasted: Duration,
     seen_at: Duration,
-    /// When it was last a fault.
-    fault_at: Option<Duration>,
-    /// When it last had a cause.
-    effect_at: Option<Duration>,
-}
-
-impl Sighting {
-    /// The problem as a receiver gets it.
-    fn shown(&self, faults_only: bool) -> Cow<'_, Problem> {
-        let mut problem = Cow::Borrowed(&self.problem);
-        if faults_only && is_for_all(&problem) && problem.severity != Severity::Fault {
-            problem.to_mut().severity = Severity::Fault;
-        }
-        problem
-    }
-}
-
-/// Whether a receiver of faults gets the problem. Everything works after a failover, but it has cost writes.
-fn is_for_all(problem: &Problem) -> bool {
-    problem.severity == Severity::Fault || problem.kind == ProblemKind::Failover
 }
 
 /// The next step for a receiver.
@@ -74,207 +48,177 @@ fn is_for_all(problem: &Problem) -> bool {
 pub(super) struct Message {
     /// Empty if only `sent` changes.
     pub(super) lines: Vec<String>,
-    /// The problems that the lines announce, the root cause first; empty if they announce an end.
+    /// The problems that the lines announce, each cause before its effects; empty if they announce an end.
     pub(super) problems: Vec<Problem>,
     /// [`Alert::sent`] after its delivery.
     pub(super) sent: Vec<SentProblem>,
 }
 
 impl Sightings {
-    /// Records the present list. `wall` is the time of the wall clock.
-    pub(super) fn observe(&mut self, problems: Vec<Problem>, now: Duration, wall: Timestamp) {
-        for problem in problems {
-            let age = problem.since.map_or(Duration::ZERO, |since| wall.since(since));
-            let known = self.by_key.get(&problem.key).filter(|it| self.is_recent(it.seen_at));
-            let is_fault = is_for_all(&problem);
-            let last_fault = known.and_then(|it| it.fault_at);
-            let escalates = is_fault && !last_fault.is_some_and(|at| self.is_recent(at));
-            let due_at = match known {
-                None => now + MIN_AGE.saturating_sub(age).max(MIN_OBSERVATION),
-                Some(it) if escalates => it.due_at.max(now + MIN_ESCALATION),
-                Some(it) => it.due_at,
-            };
-            let fault_at = is_fault.then_some(now).or(last_fault);
-            let last_effect = known.and_then(|it| it.effect_at);
-            let effect_at = problem.cause.is_some().then_some(now).or(last_effect);
-            let sighting = Sighting { problem, due_at, seen_at: now, fault_at, effect_at };
-            self.by_key.insert(sighting.problem.key.clone(), sighting);
+    /// Records the present list.
+    pub(super) fn observe(&mut self, problems: Vec<Problem>, now: Duration) {
+        for problem in &problems {
+            let fault = is_for_all(problem).then_some(Severity::Fault);
+            for severity in fault.into_iter().chain([Severity::Warning]) {
+                let id = (problem.key.clone(), severity);
+                let lasted = match self.streaks.get(&id) {
+                    Some(last) if last.seen_at == self.now => last.lasted + (now - self.now),
+                    Some(last) if now <= last.seen_at + GROUP_WAIT => last.lasted,
+                    _ => Duration::ZERO,
+                };
+                self.streaks.insert(id, Streak { problem: problem.clone(), lasted, seen_at: now });
+            }
         }
-        self.by_key.retain(|_, it| now < it.seen_at + MAX_LINGER);
+        self.streaks.retain(|_, streak| now < streak.seen_at + GROUP_INTERVAL);
+        self.present = problems;
         self.now = now;
-    }
-
-    fn is_recent(&self, at: Duration) -> bool {
-        self.now < at + MIN_ABSENCE
-    }
-
-    /// Whether nobody can tell if the problem lasts.
-    fn is_hidden(&self, key: &str) -> bool {
-        self.by_key.values().any(|it| self.is_recent(it.seen_at) && it.problem.hides(key))
     }
 
     /// The next message for a receiver that has got `sent`; `None` if none is due.
     pub(super) fn next_message(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
-        let present = self.by_key.values().filter(|it| it.seen_at == self.now);
-        let present = Vec::from_iter(present.map(|it| it.shown(faults_only)));
-        let mut incidents = Incident::group(present.iter().map(AsRef::as_ref));
-        if faults_only {
-            incidents.retain(|it| it.severity() == Severity::Fault);
-            for incident in &mut incidents {
-                incident.effects.retain(|it| it.severity == Severity::Fault);
+        let mut known = sent.to_vec();
+        // A fault that has become a warning is news when it returns. For a receiver of faults, it is over.
+        for record in known.iter_mut().filter(|record| record.severity == Severity::Fault) {
+            let is_warning = self.absence(&record.key, Severity::Fault) >= GROUP_WAIT
+                && self
+                    .streak(&record.key, Severity::Warning)
+                    .is_some_and(|it| it.seen_at == self.now);
+            if is_warning && !faults_only {
+                record.severity = Severity::Warning;
             }
         }
-        let mut open = OpenIncidents(sent.iter().map(|it| (it.key.clone(), it.clone())).collect());
-        open.0.retain(|_, it| !self.has_left_incident(it));
-        let mut has_grown = false;
-        for incident in &incidents {
-            let silent = incident.effects.iter().filter(|it| !open.needs_message(it));
-            let silent = Vec::from_iter(silent.copied());
-            has_grown |= open.add_effects(incident.root, &silent);
+        let message = self.beginning(&known, faults_only).or_else(|| self.end(&known));
+        if message.is_none() && known != sent {
+            return Some(Message { lines: Vec::new(), problems: Vec::new(), sent: known });
         }
-        let begun = incidents.iter().find_map(|it| Some((self.beginning(it, &mut open)?, it)));
-        let (lines, incident) = begun.unzip();
-        let problems = incident.into_iter().flat_map(|it| it.problems()).cloned().collect();
-        let lines = lines.or_else(|| self.end(&mut open, faults_only));
-        let lines = lines.or_else(|| has_grown.then(Vec::new))?;
-        Some(Message { lines, problems, sent: open.0.into_values().collect() })
+        message
     }
 
-    /// Whether a former effect is now a problem of its own, although its former cause lasts. A node may stay
-    /// down for a week, and must not hide the later outages of its services.
-    fn has_left_incident(&self, sent: &SentProblem) -> bool {
-        let present = |key: &str| self.by_key.get(key).filter(|it| it.seen_at == self.now);
-        let is_own = |it: &Sighting| {
-            it.due_at <= self.now && it.effect_at.is_none_or(|at| at + MAX_LINGER <= self.now)
+    /// The message about a problem that is due, and about all related news.
+    fn beginning(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
+        let open = BTreeSet::from_iter(sent.iter().map(|record| &record.incident));
+        let is_due = |problem: &Problem| {
+            let can_wait = !is_failure(problem) && open.contains(&incident_of(problem));
+            let wait = if can_wait { GROUP_INTERVAL } else { GROUP_WAIT };
+            self.streak(&problem.key, problem.severity).is_some_and(|it| it.lasted >= wait)
         };
-        let lasts = |key: &str| present(key).is_some() || self.is_hidden(key);
-        sent.cause.as_deref().is_some_and(lasts) && present(&sent.key).is_some_and(is_own)
+        let news = self.news(sent, faults_only);
+        // A warning waits for a related fault, which is either due within a minute or gone.
+        let due = news.iter().filter(|problem| is_due(problem)).find(|problem| {
+            !news
+                .iter()
+                .any(|other| other.severity < problem.severity && is_related(problem, other))
+        })?;
+        let related = news.iter().filter(|other| is_related(due, other));
+        let by_cause = Incident::group(related.take(Alert::MAX_SENT.saturating_sub(sent.len())));
+        let problems = Vec::from_iter(by_cause.iter().flat_map(Incident::problems).cloned());
+        let (first, others) = problems.split_first()?;
+
+        let mut lines = describe(&format!("{}:", due.severity.as_str().to_uppercase()), first);
+        lines.extend(others.iter().flat_map(|problem| describe("-", problem)));
+        // An effect has no advice of its own, so it names a cause that the message would otherwise lack.
+        let causes = BTreeSet::from_iter(by_cause.iter().filter_map(|it| it.root.cause.as_ref()));
+        let causes = self.present.iter().filter(|problem| causes.contains(&problem.key));
+        lines.extend(causes.flat_map(|cause| describe("Cause:", cause)));
+
+        let mut sent = sent.to_vec();
+        sent.retain(|record| problems.iter().all(|problem| problem.key != record.key));
+        sent.extend(problems.iter().map(record));
+        Some(Message { lines, problems, sent })
     }
 
-    /// The message about an incident that is new, or must be sent again. It is due when one of its most
-    /// urgent problems is, so a warning never precedes a fault that is already known.
-    fn beginning(&self, incident: &Incident<'_>, open: &mut OpenIncidents) -> Option<Vec<String>> {
-        let severity = incident.severity();
-        let known = open.root_of(&incident.root.key);
-        // An effect that was sent before its cause was found says nothing about the age of the cause.
-        let is_unsent = |it: &Problem| known.is_some() || !open.0.contains_key(&it.key);
-        let is_due =
-            |it: &Problem| self.by_key.get(&it.key).is_some_and(|it| it.due_at <= self.now);
-        let mut urgent = incident.problems().filter(|it| it.severity == severity);
-        let has_new_fix = incident.effects.iter().any(|it| open.needs_message(it) && is_due(it));
-        let is_due = urgent.any(|it| is_unsent(it) && is_due(it))
-            || known.is_none() && is_due(incident.root) && incident.problems().all(is_due);
-        let is_news = known.map_or(open.has_room(), |it| severity < it.severity || has_new_fix);
-        if !is_due || !is_news {
+    /// The problems that the receiver doesn't know, or knows only as warnings, with the severity that it gets.
+    fn news(&self, sent: &[SentProblem], faults_only: bool) -> Vec<Problem> {
+        let known = BTreeMap::from_iter(sent.iter().map(|record| (&record.key, record.severity)));
+        let mut news = Vec::new();
+        for problem in self.present.iter().filter(|problem| !faults_only || is_for_all(problem)) {
+            let severity = if faults_only { Severity::Fault } else { problem.severity };
+            if known.get(&problem.key).is_none_or(|known| severity < *known) {
+                news.push(Problem { severity, ..problem.clone() });
+            }
+        }
+        news
+    }
+
+    /// The message about all problems that are over. It also names what remains of their incidents.
+    fn end(&self, sent: &[SentProblem]) -> Option<Message> {
+        let absence = |record: &SentProblem| self.absence(&record.key, record.severity);
+        let (over, lasting): (Vec<_>, Vec<_>) =
+            sent.iter().cloned().partition(|record| absence(record) >= GROUP_WAIT);
+        let (first, others) = over.split_first()?;
+        let faults = self.present.iter().filter(|problem| problem.severity == Severity::Fault);
+        let broken = BTreeSet::from_iter(faults.map(incident_of));
+        let has_recovered = over.iter().any(|record| !broken.contains(&record.incident));
+        // The stacks of a node that has returned recover one by one, and share a message.
+        let is_complete = lasting.iter().all(|record| absence(record).is_zero());
+        let is_due = has_recovered && is_complete
+            || over.iter().any(|record| absence(record) >= GROUP_INTERVAL);
+        if !is_due {
             return None;
         }
-        let root = known.cloned().unwrap_or_else(|| record(incident.root, None));
-        open.0.insert(root.key.clone(), SentProblem { severity, ..root });
-        open.add_effects(incident.root, &incident.effects);
-        for effect in &incident.effects {
-            if let Some(sent) = open.0.get_mut(&effect.key) {
-                sent.severity = sent.severity.min(effect.severity);
-            }
-        }
 
-        let mut lines = describe(&format!("{}:", severity.as_str().to_uppercase()), incident.root);
-        lines.extend(incident.effects.iter().flat_map(|it| describe("-", it)));
-        Some(lines)
+        let mut lines = vec![format!("RESOLVED: {}", first.text)];
+        lines.extend(others.iter().map(|record| format!("- {}", record.text)));
+        let incidents = BTreeSet::from_iter(over.iter().map(|record| &record.incident));
+        let remaining = lasting.iter().filter(|record| incidents.contains(&record.incident));
+        let remaining = BTreeSet::from_iter(remaining.map(|record| &record.key));
+        let remaining = self.present.iter().filter(|problem| remaining.contains(&problem.key));
+        lines.extend(remaining.flat_map(|problem| describe("Still:", problem)));
+        Some(Message { lines, problems: Vec::new(), sent: lasting })
     }
 
-    /// The message about an incident whose root cause is over. It waits for the effects. Those that last
-    /// are named, and become incidents of their own.
-    fn end(&self, open: &mut OpenIncidents, faults_only: bool) -> Option<Vec<String>> {
-        let last_seen = |it: &SentProblem| {
-            let sighting = self.by_key.get(&it.key)?;
-            if faults_only { sighting.fault_at } else { Some(sighting.seen_at) }
-        };
-        let lasts = |it: &SentProblem| last_seen(it).is_some_and(|at| self.is_recent(at));
-        let is_effect_now = |it: &SentProblem, root: &SentProblem| {
-            self.by_key.get(&it.key).is_some_and(|it| it.problem.cause.as_ref() == Some(&root.key))
-        };
-        let is_over = |root: &&SentProblem| {
-            let has_lingered = self.now >= last_seen(root).unwrap_or_default() + MAX_LINGER;
-            let mut lasting = open.effects_of(&root.key).filter(|it| lasts(it));
-            lasting.all(|it| has_lingered && !is_effect_now(it, root))
-        };
-        let roots = open.0.values().filter(|it| it.cause.is_none());
-        let mut ended = roots.filter(|it| !lasts(it) && !self.is_hidden(&it.key));
-        let root = ended.find(is_over).filter(|_| self.now >= WARM_UP)?.clone();
+    fn streak(&self, key: &str, severity: Severity) -> Option<&Streak> {
+        self.streaks.get(&(key.to_owned(), severity))
+    }
 
-        let (lasting, over): (Vec<_>, Vec<_>) =
-            open.effects_of(&root.key).cloned().partition(lasts);
-        let mut lines = vec![format!("RESOLVED: {}", root.text)];
-        lines.extend(over.iter().map(|it| format!("- {}", it.text)));
-        for sighting in lasting.iter().filter_map(|it| self.by_key.get(&it.key)) {
-            lines.extend(describe("Still:", &sighting.problem));
-            open.0.insert(sighting.problem.key.clone(), record(&sighting.shown(faults_only), None));
+    /// How long the problem is known not to have had that severity. Nobody can tell while its node is down.
+    fn absence(&self, key: &str, severity: Severity) -> Duration {
+        let seen_at = self.streak(key, severity).map_or(Duration::ZERO, |streak| streak.seen_at);
+        if seen_at == self.now {
+            return Duration::ZERO;
         }
-        open.0.retain(|key, it| *key != root.key && it.cause.as_ref() != Some(&root.key));
-        Some(lines)
+        let hiding = self.streaks.values().filter(|streak| streak.problem.hides(key));
+        self.now - hiding.map(|streak| streak.seen_at).fold(seen_at, Ord::max)
     }
 }
 
-/// [`Alert::sent`] by key.
-struct OpenIncidents(BTreeMap<String, SentProblem>);
-
-impl OpenIncidents {
-    fn has_room(&self) -> bool {
-        self.0.len() < Alert::MAX_SENT
-    }
-
-    /// Whether an effect needs an action of which the receiver doesn't know yet.
-    fn needs_message(&self, effect: &Problem) -> bool {
-        let needs_action = effect.severity == Severity::Fault && !effect.advice.is_empty();
-        let sent = self.0.get(&effect.key);
-        needs_action && sent.map_or(self.has_room(), |it| it.severity == Severity::Warning)
-    }
-
-    /// The root cause of the incident to which the problem belongs.
-    fn root_of(&self, key: &str) -> Option<&SentProblem> {
-        let sent = self.0.get(key)?;
-        sent.cause.as_ref().map_or(Some(sent), |cause| self.0.get(cause))
-    }
-
-    fn effects_of(&self, root: &str) -> impl Iterator<Item = &SentProblem> {
-        self.0.values().filter(move |it| it.cause.as_deref() == Some(root))
-    }
-
-    /// Adds the current effects to an open incident. An effect that was sent as an incident of its own
-    /// brings its effects and its severity along. Returns whether anything has changed.
-    fn add_effects(&mut self, cause: &Problem, effects: &[&Problem]) -> bool {
-        let Some(root) = self.root_of(&cause.key).map(|it| it.key.clone()) else {
-            return false;
-        };
-        let mut has_changed = false;
-        for effect in effects.iter().filter(|it| it.key != root) {
-            match self.0.get(&effect.key).cloned() {
-                Some(sent) if sent.cause.as_ref() == Some(&root) => continue,
-                Some(sent) => self.merge(&sent, &root),
-                None if self.has_room() => {
-                    self.0.insert(effect.key.clone(), record(effect, Some(root.clone())));
-                }
-                None => continue,
-            }
-            has_changed = true;
-        }
-        has_changed
-    }
-
-    fn merge(&mut self, effect: &SentProblem, root: &str) {
-        for sent in self.0.values_mut() {
-            if sent.key == effect.key || sent.cause.as_ref() == Some(&effect.key) {
-                sent.cause = Some(root.to_owned());
-            } else if sent.key == root && effect.cause.is_none() {
-                sent.severity = sent.severity.min(effect.severity);
-            }
-        }
+/// The name of the incident to which the problem belongs.
+fn incident_of(problem: &Problem) -> String {
+    match problem.node {
+        Some(node) => format!("node/{node}"),
+        None if problem.stack.is_empty() => "cluster".to_owned(),
+        None => format!("stack/{}", problem.stack),
     }
 }
 
-fn record(problem: &Problem, cause: Option<String>) -> SentProblem {
-    let text = shortened(&problem.text, MAX_SENT_TEXT);
-    SentProblem { key: problem.key.clone(), severity: problem.severity, text, cause }
+/// Whether two problems belong in one message.
+fn is_related(one: &Problem, other: &Problem) -> bool {
+    one.cause.as_ref().unwrap_or(&one.key) == other.cause.as_ref().unwrap_or(&other.key)
+        || incident_of(one) == incident_of(other)
+}
+
+/// Whether something has failed. That is only a warning if all services still work, as after a rollback.
+fn is_failure(problem: &Problem) -> bool {
+    use ProblemKind::{Conversion, DeploymentFailed, JobFailed, NodeDown, UpdatePaused};
+    is_for_all(problem)
+        || matches!(
+            problem.kind,
+            NodeDown | DeploymentFailed | UpdatePaused | JobFailed | Conversion
+        )
+}
+
+/// Whether a receiver of faults gets the problem. Everything works after a failover, but it has cost writes.
+fn is_for_all(problem: &Problem) -> bool {
+    problem.severity == Severity::Fault || problem.kind == ProblemKind::Failover
+}
+
+fn record(problem: &Problem) -> SentProblem {
+    SentProblem {
+        key: problem.key.clone(),
+        severity: problem.severity,
+        text: shortened(&problem.text, MAX_SENT_TEXT),
+        incident: incident_of(problem),
+    }
 }
 
 fn describe(prefix: &str, problem: &Problem) -> Vec<String> {

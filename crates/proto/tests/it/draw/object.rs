@@ -50,7 +50,7 @@ fields! {
     }
     Alert { id, name, kind, faults_only, url, delivery, sent }
     Delivery { since, error }
-    SentProblem { key, severity, text, cause }
+    SentProblem { key, severity, text, incident }
     Certificate { id, meta, annotations, issued, attempts, unused_since }
     Issued { pair, names, not_before, not_after, source, source_id }
     Attempts { inputs_hash, checks, orders, last_at, retry_at, fault }

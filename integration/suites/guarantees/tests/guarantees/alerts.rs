@@ -58,6 +58,12 @@ impl Message {
         self.text.lines().next().unwrap_or_default()
     }
 
+    /// Whether it announces or ends the release. A later failure may name the release as its cause.
+    fn is_about(&self, outcome: &Outcome) -> bool {
+        let news = self.text.split("\nCause: ").next().unwrap_or_default();
+        self.kind == Kind::Resolved || outcome.is_named_in(news)
+    }
+
     fn is_about_unused_data(&self) -> bool {
         [" is not mounted by any service", ", and no service mounts it"]
             .iter()
@@ -142,11 +148,11 @@ pub(crate) fn check_release(messages: &[Message], outcome: &Outcome, now: Instan
     if !outcome.is_problem() {
         return Ok(());
     }
+    // A service may fail before its release does, or afterwards. Each failure is sent, but only once.
     for service in &outcome.services {
-        check_once(recent().filter(|it| {
-            let is_of_release = it.kind == Kind::Resolved || outcome.is_named_in(&it.text);
-            it.blames(service) || (is_of_release && names(&it.text, service))
-        }))?;
+        let named = || recent().filter(|it| names(&it.text, service));
+        check_once(named().filter(|it| it.is_about(outcome)))?;
+        check_once(named().filter(|it| it.kind == Kind::Resolved || it.blames(service)))?;
     }
     if now > outcome.end + DUE && !is_reported(messages, outcome) {
         return Err(Violation::new("G8/no-alert", format!("{outcome:?}")));
@@ -187,11 +193,13 @@ pub(crate) fn await_loss(webhook: &Webhook, loss: &Loss) -> Verdict {
     check_loss(&webhook.messages(), loss)
 }
 
-/// Waits for the message that the lost node is back. No other message about its effects may precede it.
+/// Waits for the message that the lost node is back. No other alert about its effects may precede it.
 pub(crate) fn await_end(webhook: &Webhook, loss: &Loss) -> Verdict {
     let node = format!("node {} is ", loss.node);
-    let is_end =
-        |it: &Message| it.at > loss.at && it.kind == Kind::Resolved && it.text.starts_with(&node);
+    let is_end = |it: &Message| {
+        let mut ended = it.text.lines().map(|line| line.trim_start_matches("- "));
+        it.at > loss.at && it.kind == Kind::Resolved && ended.any(|line| line.starts_with(&node))
+    };
     within(END_DUE, || webhook.messages().iter().any(is_end).then_some(()).ok_or(()))
         .map_err(|()| Violation::new("G8/no-alert", format!("{node}back")))?;
     check_loss(&webhook.messages(), loss)
@@ -205,7 +213,15 @@ fn check_loss(messages: &[Message], loss: &Loss) -> Verdict {
     // the copies on that node.
     let is_effect = |it: &&Message| {
         let ends_unseen = it.kind == Kind::Resolved && names(&it.text, &loss.node);
-        it.text.starts_with("volume ") && (!it.is_about_unused_data() || ends_unseen)
+        // A stack's incident ends with its failover, while the node is still down.
+        let was_announced = it.kind == Kind::Resolved
+            && recent.clone().any(|earlier| {
+                earlier.kind != Kind::Resolved
+                    && earlier.text.contains(it.cause().trim_end_matches('…'))
+            });
+        !was_announced
+            && it.text.starts_with("volume ")
+            && (!it.is_about_unused_data() || ends_unseen)
     };
     if let Some(other) = recent.clone().find(is_effect) {
         return Err(Violation::new(

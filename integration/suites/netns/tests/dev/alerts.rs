@@ -59,7 +59,8 @@ mod long {
         let _ = cluster.dev(&["start", "w1"]).ok();
         let over = next("200 OK");
         assert!(over.starts_with("[ops] RESOLVED: node w1 is down"), "{over}");
-        assert_eq!(over.lines().count(), 3, "{over}");
+        assert_eq!(over.lines().filter(|it| it.starts_with("- service")).count(), 2, "{over}");
+        assert!(over.contains("\nStill: service later runs 0 of 1"), "{over}");
 
         let _ = cluster.dev(&["kill", "m2,m3"]).ok();
         let lost = next("200 OK");

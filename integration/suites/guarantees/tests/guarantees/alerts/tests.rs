@@ -31,7 +31,7 @@ fn outcome(ending: Ending) -> Outcome {
 #[test]
 fn release_has_one_alert_that_tells_its_ending() {
     let resolved = "RESOLVED: service s_db is in a crash loop";
-    let cases: [(Ending, &[&str], &str); 16] = [
+    let cases: [(Ending, &[&str], &str); 17] = [
         (Ending::Completed, &[], "holds"),
         (Ending::Completed, &[resolved, "FAULT: service s_db2 is in a crash loop"], "holds"),
         (Ending::Completed, &["WARNING: service s_db has a second writer"], "holds"),
@@ -43,7 +43,8 @@ fn release_has_one_alert_that_tells_its_ending() {
         (Ending::RolledBack, &[ROLLED_BACK, ROLLED_BACK], "G8/alert-repeated"),
         (Ending::Kept, &[KEPT], "holds"),
         (Ending::Kept, &[ROLLED_BACK], "G4/accounts-differ"),
-        (Ending::Kept, &[CRASHES, KEPT], "G8/alert-repeated"),
+        (Ending::Kept, &[CRASHES, KEPT], "holds"),
+        (Ending::Kept, &[CRASHES, KEPT, CRASHES], "G8/alert-repeated"),
         (Ending::Failed, &[CRASHES], "holds"),
         (Ending::Failed, &["RESOLVED: node w1 is down\nStill: service s_db crashes"], "holds"),
         (Ending::Failed, &[CRASHES, resolved], "G8/no-alert"),
@@ -74,7 +75,11 @@ fn alert_is_not_missing_before_it_is_due() {
 fn lost_node_and_its_effects_share_one_alert() {
     let down = "FAULT: node w1 is down\n- service s_db runs 0 of 1 tasks";
     let left = "WARNING: volume s_old on w1 is left, and no service mounts it";
-    let cases: [(&[&str], &str); 12] = [
+    let cases: [(&[&str], &str); 13] = [
+        (
+            &["WARNING: node w1 is down\n- volume s_a is on w1", "RESOLVED: volume s_a is on w1"],
+            "holds",
+        ),
         (&[down], "holds"),
         (&["WARNING: volume s_old is not mounted by any service", down], "holds"),
         (&[left, down], "holds"),
