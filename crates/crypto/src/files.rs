@@ -15,27 +15,6 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     AtomicWrite { draft: &beside(path), mode, durability: Durability::Full }.replace(path, bytes)
 }
 
-/// Removes the unfinished snapshots that a killed process left in a sled folder. Returns true if there were
-/// any.
-///
-/// sled 0.34.7 writes them as `snap.*.generating`, but skips only `.in___motion` files when it opens the
-/// tree. So it reads an unfinished snapshot and reports corruption.
-///
-/// # Errors
-///
-/// When the folder cannot be read or changed.
-pub fn remove_unfinished_snapshots(tree: &Path) -> io::Result<bool> {
-    let mut found = false;
-    for file in fs::read_dir(tree)? {
-        let path = file?.path();
-        if path.extension().is_some_and(|it| it == "generating") {
-            fs::remove_file(&path)?;
-            found = true;
-        }
-    }
-    Ok(found)
-}
-
 /// Where the next content of `path` is written: `.NAME.tmp` in the same folder.
 pub(crate) fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -23,7 +23,6 @@ pub mod tls;
 mod unlock;
 
 pub use ca::{Certificate, Identity};
-pub use files::remove_unfinished_snapshots;
 pub use key_file::KeyFile;
 pub use seal::{Key, Kind, RecordPosition, Sealer};
 pub use tls::Credentials;

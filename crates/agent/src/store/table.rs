@@ -2,36 +2,32 @@
 //!
 //! A key is a record's name and the number of a chunk. A value is the number of chunks and the
 //! sealed chunk. Each chunk repeats the name inside the seal, so that a record cannot be swapped
-//! for another. Chunks are small, because sled never syncs a leaf above 128 KiB, and puts about
-//! twenty values into one leaf. After sled's flush, the file is synced through a second handle,
-//! since sled syncs neither the drive's cache nor the size of the file.
+//! for another. [`swarm_sled`] explains why records are split.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message;
 use sled::Batch;
+use swarm_crypto::KeyFile;
 use swarm_crypto::seal::{Kind, RecordPosition, Sealer};
-use swarm_crypto::{KeyFile, remove_unfinished_snapshots};
-use swarm_disk::{FreeSpace, StoreReserve};
+use swarm_disk::FreeSpace;
 use swarm_proto::{field, v1};
+use swarm_sled::{Tree, TreeError};
 use swarm_types::{Task, TaskId, TaskStatus, Timestamp};
 
 use super::mark::{Mark, Noted};
 use super::{Change, StoreError, StoredState, StoredTarget};
 use crate::assignment::AppliedIndex;
 
-/// Plaintext bytes in a chunk: twenty sealed chunks stay below 128 KiB.
-const CHUNK: usize = 6000;
 /// The store's id in plaintext. Every record is sealed for it.
 const STORE: &[u8] = b"store";
-/// Longest wait for the lock of the previous process.
+/// Longest wait for the lock. The threads of the previous sled keep it for a moment, and so does a
+/// child process that is started at that time.
 const LET_GO: Duration = Duration::from_secs(10);
-/// Interval between two attempts to get the lock.
-const LOCK_PAUSE: Duration = Duration::from_millis(10);
 /// Disk space that the tree reserves, so that tasks can be removed when the disk is full.
 const RESERVE: u64 = 16 << 20;
 /// First byte of a stored target.
@@ -79,9 +75,7 @@ impl Name {
 
 /// The open tree.
 pub(super) struct Table {
-    db: sled::Db,
-    file: File,
-    reserve: StoreReserve,
+    tree: Tree,
     dir: PathBuf,
     sealer: Sealer,
     store: [u8; 16],
@@ -94,27 +88,23 @@ impl Table {
     pub(super) fn open(dir: &Path) -> Result<(Self, StoredState), StoreError> {
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
         made.map_err(io("make", dir))?;
-        let tree = dir.join("tasks");
-        let path = tree.join("db");
+        let tree_dir = dir.join("tasks");
         let key_path = dir.join("worker.key");
         let mark_path = dir.join("mark");
         // If there is a mark but no tree, the tree was lost. A new, empty tree must not replace it.
-        let fresh = !path.exists() && !mark_path.exists();
+        let fresh = !swarm_sled::data_file(&tree_dir).exists() && !mark_path.exists();
         let key =
             if fresh { KeyFile::load_or_create(&key_path)? } else { KeyFile::load(&key_path)? };
-        StoreReserve::release_for_start(&tree).map_err(io("free space in", &tree))?;
-        let db = open_tree(&tree).map_err(|error| damaged(dir, error))?;
-        let reserve = StoreReserve::open(&tree, RESERVE).map_err(io("open", &path))?;
-        let file = File::open(&path).map_err(io("open", &path))?;
-        let store = store_id(&db, dir)?;
+        let tree = Tree::open(&tree_dir, RESERVE, LET_GO).map_err(|error| failed(dir, error))?;
+        let store = store_id(tree.db(), dir)?;
         let mark = Mark::open(&mark_path).map_err(io("open", &mark_path))?;
         let sealer = key.sealer();
         let dir_of = dir.to_owned();
-        let mut table = Self { db, file, reserve, dir: dir_of, sealer, store, mark, syncs: 0 };
+        let mut table = Self { tree, dir: dir_of, sealer, store, mark, syncs: 0 };
         let stored = table.read()?;
         table.syncs = stored.syncs;
         if table.check()? == Noted::Nothing {
-            table.settle(&tree)?;
+            table.settle(&tree_dir)?;
         }
         Ok((table, stored))
     }
@@ -135,7 +125,7 @@ impl Table {
     /// Makes the files of a new tree durable, together with their directory entries.
     fn settle(&mut self, tree: &Path) -> Result<(), StoreError> {
         self.sync()?;
-        for path in [tree.join("conf").as_path(), tree, self.dir.as_path()] {
+        for path in [swarm_sled::settings_file(tree).as_path(), tree, self.dir.as_path()] {
             let synced = File::open(path).and_then(|file| file.sync_all());
             synced.map_err(io("sync", path))?;
         }
@@ -165,12 +155,12 @@ impl Table {
                 }
             }
         }
-        self.db.apply_batch(batch).map_err(|error| damaged(&self.dir, error))
+        self.tree.db().apply_batch(batch).map_err(|error| damaged(&self.dir, error))
     }
 
     /// Whether the disk has room. Also refills the reserve.
     pub(super) fn room(&self) -> FreeSpace {
-        self.reserve.fill(u64::MAX)
+        self.tree.reserve().fill(u64::MAX)
     }
 
     /// Makes all earlier writes durable.
@@ -178,9 +168,8 @@ impl Table {
         let syncs = self.syncs + 1;
         let mut batch = Batch::default();
         self.put(&mut batch, Name::Syncs, &syncs.to_be_bytes())?;
-        self.db.apply_batch(batch).map_err(|error| damaged(&self.dir, error))?;
-        self.db.flush().map_err(|error| damaged(&self.dir, error))?;
-        self.file.sync_data().map_err(io("sync", &self.dir))?;
+        self.tree.db().apply_batch(batch).map_err(|error| damaged(&self.dir, error))?;
+        self.tree.sync().map_err(|error| failed(&self.dir, error))?;
         self.syncs = syncs;
         self.mark.write(syncs, &self.sealer, self.store).map_err(io("mark", &self.dir))
     }
@@ -188,8 +177,7 @@ impl Table {
     fn put(&self, batch: &mut Batch, name: Name, clear: &[u8]) -> Result<(), StoreError> {
         let name = name.bytes();
         self.drop_all(batch, &name)?;
-        let parts: Vec<&[u8]> =
-            if clear.is_empty() { vec![&[]] } else { clear.chunks(CHUNK).collect() };
+        let parts = swarm_sled::chunks(clear);
         let chunks = u16::try_from(parts.len());
         let chunks = chunks.map_err(|_| damaged(&self.dir, "a record is too long"))?;
         for (chunk, part) in (0..chunks).zip(parts) {
@@ -201,7 +189,7 @@ impl Table {
     }
 
     fn drop_all(&self, batch: &mut Batch, name: &[u8]) -> Result<(), StoreError> {
-        for key in self.db.scan_prefix(name).keys() {
+        for key in self.tree.db().scan_prefix(name).keys() {
             batch.remove(key.map_err(|error| damaged(&self.dir, error))?);
         }
         Ok(())
@@ -210,7 +198,7 @@ impl Table {
     /// Removes only a task that is being removed. A task that was assigned again keeps its target.
     fn forget(&self, batch: &mut Batch, task: TaskId) -> Result<(), StoreError> {
         let name = Name::Target(task).bytes();
-        let first = self.db.get([&name[..], &0_u16.to_be_bytes()].concat());
+        let first = self.tree.db().get([&name[..], &0_u16.to_be_bytes()].concat());
         let Some(value) = first.map_err(|error| damaged(&self.dir, error))? else { return Ok(()) };
         let clear = self.unseal(&name, 0, &value)?.1;
         if clear.first().is_some_and(|kind| [REMOVE, RETIRE].contains(kind)) {
@@ -242,7 +230,7 @@ impl Table {
 
     fn read(&self) -> Result<StoredState, StoreError> {
         let mut records: BTreeMap<Vec<u8>, (u16, u16, Vec<u8>)> = BTreeMap::new();
-        for found in self.db.iter() {
+        for found in self.tree.db().iter() {
             let (key, value) = found.map_err(|error| damaged(&self.dir, error))?;
             if key == STORE {
                 continue;
@@ -265,29 +253,6 @@ impl Table {
         stored.statuses.retain(|task, _| stored.targets.contains_key(task));
         Ok(stored)
     }
-}
-
-/// Opens sled, and waits for its lock. The threads of the previous sled keep the lock for a moment,
-/// and so does a child process that is started at that time.
-fn open_tree(tree: &Path) -> Result<sled::Db, sled::Error> {
-    // sled collects garbage only in its periodic flusher.
-    let config = sled::Config::new().path(tree).cache_capacity(8 << 20).flush_every_ms(Some(1000));
-    let end = Instant::now() + LET_GO;
-    loop {
-        match config.open() {
-            Err(error) if is_locked(&error) && Instant::now() < end => {
-                std::thread::sleep(LOCK_PAUSE);
-            }
-            Err(sled::Error::Corruption { .. })
-                if remove_unfinished_snapshots(tree).unwrap_or_default() => {}
-            opened => return opened,
-        }
-    }
-}
-
-/// Whether another process holds the lock. sled reports that only in the text of the error.
-fn is_locked(error: &sled::Error) -> bool {
-    matches!(error, sled::Error::Io(error) if error.to_string().contains("acquire lock"))
 }
 
 fn store_id(db: &sled::Db, dir: &Path) -> Result<[u8; 16], StoreError> {
@@ -373,6 +338,13 @@ fn decode(name: Name, clear: &[u8], stored: &mut StoredState) -> Result<(), Stri
         }
     }
     Ok(())
+}
+
+fn failed(dir: &Path, error: TreeError) -> StoreError {
+    match error {
+        TreeError::Sled(error) => damaged(dir, error),
+        TreeError::Io { action, path, source } => StoreError::Io { action, path, source },
+    }
 }
 
 fn damaged(dir: &Path, why: impl ToString) -> StoreError {

@@ -3,10 +3,7 @@
 //! There is one tree. `a/` keys hold the vote and the commit index, `e` + index + chunk
 //! (big-endian) the entries. Each value is encrypted and bound to its key.
 //!
-//! sled keeps about twenty values in a leaf. It writes a leaf of more than 128 KiB to a separate
-//! file that it never syncs, so entries are split into chunks that keep every leaf smaller. sled's
-//! flush syncs neither the drive's cache nor the size of the file. So the file is synced here
-//! again, through a second handle.
+//! An entry is split into chunks; [`swarm_sled`] explains why.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -19,17 +16,15 @@ use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use sled::Batch;
-use swarm_crypto::remove_unfinished_snapshots;
 use swarm_crypto::seal::{Kind, RecordPosition, Sealer};
-use swarm_disk::{FreeSpace, StoreReserve};
+use swarm_disk::FreeSpace;
+use swarm_sled::{Tree, TreeError};
 
 use crate::disk::{Disk, Step, parent};
 use crate::error::{OpenError, StopReason};
 use crate::records::{Tag, put_entry};
 use crate::types::{LogEntry, LogId};
 
-/// Maximum size of a chunk before encryption: twenty chunks stay under 128 KiB.
-pub(crate) const CHUNK: usize = 6000;
 /// Term and number of chunks, before the encrypted part, which authenticates them.
 const HEAD: usize = 8 + 4;
 const ENTRY: u8 = b'e';
@@ -79,11 +74,9 @@ impl Put {
 
 /// The open tree. Dropping it waits until its file can be opened again.
 pub(crate) struct SledStore {
-    db: sled::Db,
-    // After `db`, because fields are dropped in order.
+    tree: Tree,
+    // After `tree`, because fields are dropped in order.
     _closing: Closing,
-    file: File,
-    reserve: StoreReserve,
     path: PathBuf,
     disk: Disk,
     pub(crate) seal: Seal,
@@ -99,35 +92,23 @@ pub(crate) struct Seal {
 impl SledStore {
     /// Opens or creates the tree. sled may panic on a damaged file.
     pub(crate) fn open(dir: &Path, disk: Disk, seal: Seal) -> Result<Self, OpenError> {
-        let path = dir.join("db");
-        StoreReserve::release_for_start(dir).map_err(OpenError::io("free space in", dir))?;
-        let config = sled::Config::new().path(dir).cache_capacity(8 << 20);
-        // sled collects garbage in its periodic flusher only.
-        let config = config.flush_every_ms(Some(1000));
-        let opened = match config.open() {
-            Err(sled::Error::Corruption { .. })
-                if remove_unfinished_snapshots(dir).unwrap_or_default() =>
-            {
-                config.open()
-            }
-            opened => opened,
-        };
-        let db = opened.map_err(|error| unopened(&path, error))?;
-        let file = File::open(&path).map_err(OpenError::io("open", &path))?;
-        let reserve = StoreReserve::open(dir, RESERVE).map_err(OpenError::io("open", &path))?;
-        Ok(Self { db, _closing: Closing(path.clone()), file, reserve, path, disk, seal })
+        let path = swarm_sled::data_file(dir);
+        // `Closing` has waited for the lock, so a locked tree is in use by another process.
+        let tree =
+            Tree::open(dir, RESERVE, Duration::ZERO).map_err(|error| unopened(&path, error))?;
+        Ok(Self { tree, _closing: Closing(path.clone()), path, disk, seal })
     }
 
     /// Fills the reserve, and returns whether the disk has room for more than `live` bytes of
     /// entries.
     pub(crate) fn free_space(&self, live: u64) -> FreeSpace {
-        self.disk.free_space(&self.reserve, live)
+        self.disk.free_space(self.tree.reserve(), live)
     }
 
     /// Syncs the files of the tree and their names.
     pub(crate) fn settle(&self) -> Result<(), OpenError> {
         let dir = parent(&self.path);
-        let conf = dir.join("conf");
+        let conf = swarm_sled::settings_file(dir);
         let wrong = || OpenError::io("sync", &conf);
         let file = File::open(&conf).map_err(wrong())?;
         self.disk.sync_all(&file, &conf).map_err(wrong())?;
@@ -143,7 +124,7 @@ impl SledStore {
     }
 
     pub(crate) fn fact(&self, fact: Fact) -> Result<Option<Vec<u8>>, OpenError> {
-        let value = self.db.get(fact.key());
+        let value = self.tree.db().get(fact.key());
         let Some(value) = value.map_err(|error| OpenError::damaged(&self.path, error))? else {
             return Ok(None);
         };
@@ -164,11 +145,11 @@ impl SledStore {
         after: &Tag,
     ) -> (Tag, u32) {
         let clear = put_entry(entry, after).encode_to_vec();
-        let count = clear.len().div_ceil(CHUNK).max(1);
-        let chunks = u32::try_from(count).unwrap_or(u32::MAX);
+        let parts = swarm_sled::chunks(&clear);
+        let chunks = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         let mut tag = Tag::default();
         let mut size = 0;
-        for (chunk, clear) in (0..chunks).zip(clear.chunks(CHUNK)) {
+        for (chunk, clear) in (0..chunks).zip(parts) {
             let position = self.seal.position(entry.log_id, chunk, chunks);
             let sealed = self.seal.sealer.seal(&position, clear);
             fold(&mut tag, &sealed);
@@ -190,7 +171,7 @@ impl SledStore {
         limit: usize,
     ) -> Result<usize, StopReason> {
         let mut dropped = 0;
-        let found = self.db.range(key(range.start, 0)..key(range.end, 0)).keys();
+        let found = self.tree.db().range(key(range.start, 0)..key(range.end, 0)).keys();
         for found in found.take(limit) {
             batch.remove(found.map_err(StopReason::disk("read", &self.path))?);
             dropped += 1;
@@ -208,7 +189,7 @@ impl SledStore {
     /// Writes and syncs the batch.
     pub(crate) fn commit(&self, batch: Batch) -> Result<(), StopReason> {
         self.announce(Step::Write)?;
-        self.db.apply_batch(batch).map_err(StopReason::disk("write", &self.path))?;
+        self.tree.db().apply_batch(batch).map_err(StopReason::disk("write", &self.path))?;
         self.flush()
     }
 
@@ -216,13 +197,17 @@ impl SledStore {
     /// entries.
     pub(crate) fn relax(&self, batch: Batch) -> Result<(), StopReason> {
         self.announce(Step::Remove)?;
-        self.db.apply_batch(batch).map_err(StopReason::disk("write", &self.path))
+        self.tree.db().apply_batch(batch).map_err(StopReason::disk("write", &self.path))
     }
 
     fn flush(&self) -> Result<(), StopReason> {
-        self.db.flush().map_err(StopReason::disk("flush", &self.path))?;
-        let synced = self.disk.sync_data(&self.file, &self.path);
-        synced.map_err(StopReason::disk("sync", &self.path))
+        match self.tree.sync_with(|file| self.disk.sync_data(file, &self.path)) {
+            Ok(()) => Ok(()),
+            Err(TreeError::Sled(error)) => Err(StopReason::disk("flush", &self.path)(error)),
+            Err(TreeError::Io { action, path, source }) => {
+                Err(StopReason::disk(action, &path)(source))
+            }
+        }
     }
 
     fn announce(&self, step: Step) -> Result<(), StopReason> {
@@ -231,7 +216,7 @@ impl SledStore {
 
     /// All entries from `from` on, decrypted and checked.
     pub(crate) fn entries(&self, from: u64) -> Entries<'_> {
-        Entries { rows: self.db.range(key(from, 0)..vec![ENTRY + 1]), seal: &self.seal }
+        Entries { rows: self.tree.db().range(key(from, 0)..vec![ENTRY + 1]), seal: &self.seal }
     }
 }
 
@@ -260,14 +245,15 @@ impl Drop for Closing {
 }
 
 /// Distinguishes damage from a full disk or a locked file.
-fn unopened(path: &Path, error: sled::Error) -> OpenError {
+fn unopened(path: &Path, error: TreeError) -> OpenError {
     match error {
-        sled::Error::Io(error)
+        TreeError::Io { action, path, source } => OpenError::io(action, &path)(source),
+        TreeError::Sled(sled::Error::Io(error))
             if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) =>
         {
             OpenError::io("open", path)(error)
         }
-        error => OpenError::damaged(path, error),
+        TreeError::Sled(error) => OpenError::damaged(path, error),
     }
 }
 

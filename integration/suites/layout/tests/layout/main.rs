@@ -147,7 +147,7 @@ fn lower_parts_of_the_agent_do_not_import_their_drivers() {
 fn heavy_dependencies_stay_in_their_crates() {
     let owners = [
         ("openraft", ["swarm-raft"].as_slice()),
-        ("sled", &["swarm-raft", "swarm-agent"]),
+        ("sled", &["swarm-sled", "swarm-raft", "swarm-agent"]),
         ("containerd-client", &["swarm-runtime"]),
         ("chacha20poly1305", &["swarm-crypto"]),
         ("argon2", &["swarm-crypto"]),
