@@ -65,13 +65,13 @@ pub(crate) fn describe(
     tls: TlsInfo,
     manager: Option<&str>,
 ) -> NodeDescription {
-    let uname = nix::sys::utsname::uname().ok();
-    let word = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
+    let uname = rustix::system::uname();
+    let word = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
     let hostname = match &identity.hostname {
         given if !given.is_empty() => given.clone(),
-        _ => uname.as_ref().map(|uname| word(uname.nodename())).unwrap_or_default(),
+        _ => word(uname.nodename()),
     };
-    let architecture = uname.as_ref().map(|uname| word(uname.machine())).unwrap_or_default();
+    let architecture = word(uname.machine());
     let cdi = identity.runtime.as_ref().map(Runtime::cdi_devices).unwrap_or_default();
     NodeDescription {
         hostname,

@@ -13,8 +13,8 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use nix::errno::Errno;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount};
 use swarm_types::archive::{self, Entry};
 use swarm_types::fault::{AccessFault, Denial, TaskFault};
 use swarm_types::spec::container::ContainerSpec;
@@ -31,7 +31,7 @@ pub(crate) const DIR: &str = "payloads";
 /// Directory of secrets with a relative target, as in Docker.
 const SECRETS: &str = "/run/secrets";
 
-const FLAGS: MsFlags = MsFlags::MS_NODEV.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NOEXEC);
+const FLAGS: MountFlags = MountFlags::NODEV.union(MountFlags::NOSUID).union(MountFlags::NOEXEC);
 
 /// Bytes of the files of one task. The daemon's memory holds them, outside the limits of the container.
 const MAX_BYTES: usize = 32 << 20;
@@ -243,20 +243,14 @@ fn write(
             Content::Archive(entries) => {
                 unpack::unpack(&source, entries)?;
                 // Projects mount scripts, such as an entry point.
-                flags.remove(MsFlags::MS_NOEXEC);
+                flags.remove(MountFlags::NOEXEC);
             }
         }
         files.push(swarm_runtime::File { source, target: target(reference) });
     }
     unpack::add_mount_points(&files, mounts)?;
     // Remount read-only. Otherwise a container could fill the memory of the node.
-    mount(
-        None::<&str>,
-        dir,
-        None::<&str>,
-        flags | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY,
-        None::<&str>,
-    )?;
+    mount_remount(dir, flags | MountFlags::RDONLY, "")?;
     Ok(files)
 }
 
@@ -273,15 +267,15 @@ fn fill(mut file: File, target: &FileTarget, content: &[u8]) -> io::Result<()> {
 /// Creates the directory, and mounts a ramfs there that only root can enter.
 pub(crate) fn mount_ramfs(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    Ok(mount(Some("ramfs"), dir, Some("ramfs"), FLAGS, Some("mode=0700"))?)
+    Ok(mount("ramfs", dir, "ramfs", FLAGS, c"mode=0700")?)
 }
 
 /// Unmounts and removes the directory, if it exists.
 pub(crate) fn unmount(dir: &Path) -> io::Result<()> {
-    match umount2(dir, MntFlags::MNT_DETACH) {
+    match rustix::mount::unmount(dir, UnmountFlags::DETACH) {
         // EINVAL: the directory is not a mount point.
-        Ok(()) | Err(Errno::EINVAL) => {}
-        Err(Errno::ENOENT) => return Ok(()),
+        Ok(()) | Err(Errno::INVAL) => {}
+        Err(Errno::NOENT) => return Ok(()),
         Err(error) => return Err(error.into()),
     }
     fs::remove_dir(dir)

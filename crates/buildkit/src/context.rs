@@ -11,6 +11,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::OFlags;
+
 use crate::InputError;
 use crate::messages::Stat;
 use crate::patterns::{self, Patterns};
@@ -121,7 +123,8 @@ impl Context {
     /// Opens a listed file, unless something else has taken its place.
     pub(crate) fn open(&self, path: &[u8]) -> io::Result<File> {
         let path = self.folder.join(OsStr::from_bytes(path));
-        File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
+        File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)
     }
 
     fn visit(

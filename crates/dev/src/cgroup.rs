@@ -9,8 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::process::{Pid, Signal, kill_process};
 use swarm_disk::mountinfo::{self, HostMount};
 
 use crate::DevError;
@@ -91,7 +90,7 @@ impl Cgroups {
             // Read last: until it has stopped, a process of the node can still thaw a container.
             let frozen = self.frozen(group);
             left.retain(|pid| !frozen.contains(pid));
-            signal_all(&left, Signal::SIGSTOP);
+            signal_all(&left, Signal::STOP);
             Ok(if left.is_empty() { Ok(()) } else { Err(format!("pids {left:?}")) })
         })
     }
@@ -102,7 +101,7 @@ impl Cgroups {
         let mut pids = members(&self.followed.join(group));
         pids.retain(|pid| process::motion(*pid) == Motion::Stopped);
         pids.extend(self.frozen(group));
-        signal_all(&pids, Signal::SIGCONT);
+        signal_all(&pids, Signal::CONT);
     }
 
     fn frozen(&self, group: &str) -> Vec<i32> {
@@ -112,7 +111,7 @@ impl Cgroups {
     /// Kills all processes in a group and its subgroups, and removes the group in every hierarchy.
     pub(crate) fn end(&self, group: &str) -> Result<(), DevError> {
         until(&format!("the end of every process in cgroup {group}"), KILL_TIMEOUT, || {
-            signal_all(&members(&self.followed.join(group)), Signal::SIGKILL);
+            signal_all(&members(&self.followed.join(group)), Signal::KILL);
             self.all.iter().for_each(|root| thaw(&root.join(group)));
             let left: Vec<PathBuf> =
                 self.all.iter().map(|root| root.join(group)).filter(|dir| !gone(dir)).collect();
@@ -146,7 +145,9 @@ fn thaw(dir: &Path) {
 fn signal_all(pids: &[i32], signal: Signal) {
     for pid in pids {
         // The process may have ended.
-        let _ = kill(Pid::from_raw(*pid), signal);
+        if let Some(pid) = Pid::from_raw(*pid) {
+            let _ = kill_process(pid, signal);
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use nix::mount::{MntFlags, umount2};
+use rustix::mount::{UnmountFlags, unmount};
 use swarm_disk::mountinfo;
 use swarm_pool::Pool;
 
@@ -66,7 +66,7 @@ pub(crate) fn remove_all(dir: &Path) -> Result<(), DevError> {
 pub(crate) fn unmount_below(dir: &Path) -> Result<(), DevError> {
     for mount in mounts_below(dir)?.into_iter().rev() {
         // If this fails, `remove_all` reports the mount.
-        let _ = umount2(&mount, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+        let _ = unmount(&mount, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     }
     Ok(())
 }

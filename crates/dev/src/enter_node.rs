@@ -91,9 +91,9 @@ fn enter(paths: &NodePaths, name: &str) -> Result<(), DevError> {
     Cgroups::find()?.join(&paths.system_cgroup())?;
     let path = paths.netns();
     netns::enter(&opened(&path)?).map_err(DevError::io("enter the namespace", &path))?;
-    unshare(CloneFlags::CLONE_NEWUTS)
-        .and_then(|()| nix::unistd::sethostname(name))
-        .map_err(|error| DevError::io("name the node in", &path)(error.into()))
+    let failed = |error: std::io::Error| DevError::io("name the node in", &path)(error);
+    unshare(CloneFlags::CLONE_NEWUTS).map_err(|errno| failed(errno.into()))?;
+    rustix::system::sethostname(name.as_bytes()).map_err(|errno| failed(errno.into()))
 }
 
 /// Replaces this process by a command in a node's network. It keeps the terminal of the caller.
@@ -125,7 +125,7 @@ pub(crate) fn part(
     enter(paths, name)?;
     note(part, paths, name)?;
     // This fails only if the process already leads a session.
-    let _ = nix::unistd::setsid();
+    let _ = rustix::process::setsid();
     let log = log_pipe(&part.log(paths), program)?;
     let failed = |error| DevError::io("use the log of", &paths.dir)(error);
     let mut command = part.command(paths, program);

@@ -16,6 +16,7 @@ use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute};
 use rtnetlink::{
     Error, Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder, new_connection,
 };
+use rustix::io::Errno;
 use swarm_net::netns;
 
 use crate::DevError;
@@ -67,7 +68,7 @@ impl Links {
         let mut found = Box::pin(self.handle.link().get().match_name(name.to_owned()).execute());
         match found.try_next().await {
             Ok(link) => Ok(link.map(|link| link.header.index)),
-            Err(error) if is(&error, nix::Error::ENODEV) => Ok(None),
+            Err(error) if is(&error, Errno::NODEV) => Ok(None),
             Err(error) => Err(failed("look for the link", name, &error)),
         }
     }
@@ -80,8 +81,7 @@ impl Links {
     /// Creates a bridge and brings it up. `Ok` if it exists.
     pub(crate) async fn add_bridge(&self, name: &str) -> Result<(), DevError> {
         let made = self.handle.link().add(LinkBridge::new(name).build()).execute().await;
-        made.or_else(fine(nix::Error::EEXIST))
-            .map_err(|error| failed("make the bridge", name, &error))
+        made.or_else(fine(Errno::EXIST)).map_err(|error| failed("make the bridge", name, &error))
     }
 
     /// Creates a pair of links: `here` in this namespace, and its peer `there` in another one.
@@ -115,16 +115,14 @@ impl Links {
     ) -> Result<(), DevError> {
         let index = self.known(name).await?;
         let done = self.handle.address().add(index, IpAddr::V4(address), bits).execute().await;
-        done.or_else(fine(nix::Error::EEXIST))
-            .map_err(|error| failed("give an address to", name, &error))
+        done.or_else(fine(Errno::EXIST)).map_err(|error| failed("give an address to", name, &error))
     }
 
     /// Removes a link together with its peer. `Ok` if it does not exist.
     pub(crate) async fn remove(&self, name: &str) -> Result<(), DevError> {
         let Some(index) = self.index(name).await? else { return Ok(()) };
         let done = self.handle.link().del(index).execute().await;
-        done.or_else(fine(nix::Error::ENODEV))
-            .map_err(|error| failed("remove the link", name, &error))
+        done.or_else(fine(Errno::NODEV)).map_err(|error| failed("remove the link", name, &error))
     }
 
     /// Destinations of the IPv4 routes in the namespace, except the default route.
@@ -181,7 +179,7 @@ impl Links {
         let mut entry = self.handle.neighbours().add(index, IpAddr::V4(to));
         let message = entry.message_mut().clone();
         let done = self.handle.neighbours().del(message).execute().await;
-        done.or_else(fine(nix::Error::ENOENT))
+        done.or_else(fine(Errno::NOENT))
             .map_err(|error| failed("free a neighbour of", name, &error))
     }
 }
@@ -195,14 +193,14 @@ pub(crate) struct Far<'a> {
     pub(crate) mac: Option<Mac>,
 }
 
-fn is(error: &Error, number: nix::Error) -> bool {
+fn is(error: &Error, number: Errno) -> bool {
     matches!(error, Error::NetlinkError(refusal)
-        if refusal.to_io().raw_os_error() == Some(number as i32))
+        if refusal.to_io().raw_os_error() == Some(number.raw_os_error()))
 }
 
 /// For `or_else`: treats the error `number` as success, because the object already has the wanted
 /// state.
-fn fine(number: nix::Error) -> impl FnOnce(Error) -> Result<(), Error> {
+fn fine(number: Errno) -> impl FnOnce(Error) -> Result<(), Error> {
     move |error| if is(&error, number) { Ok(()) } else { Err(error) }
 }
 

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg, OFlag};
+use nix::fcntl::{Flock, FlockArg};
+use rustix::fs::OFlags;
 
 use crate::DevError;
 use crate::wait::until;
@@ -58,8 +59,8 @@ enum Attempt {
 
 fn attempt(path: &Path) -> io::Result<Attempt> {
     // Do not follow a link: its target may not belong to Swarm.
-    let follow = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
-    let dir = File::options().read(true).custom_flags(follow.bits()).open(path)?;
+    let follow = OFlags::DIRECTORY | OFlags::NOFOLLOW;
+    let dir = File::options().read(true).custom_flags(follow.bits().cast_signed()).open(path)?;
     let dir = match Flock::lock(dir, FlockArg::LockExclusiveNonblock) {
         Ok(dir) => dir,
         Err((_, Errno::EWOULDBLOCK)) => return Ok(Attempt::Taken),

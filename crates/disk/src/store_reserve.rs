@@ -193,7 +193,7 @@ mod tests {
     use std::fs;
     use std::io::Write;
 
-    use nix::mount::{MntFlags, MsFlags, mount, umount2};
+    use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
     use tempfile::TempDir;
 
     use super::*;
@@ -206,8 +206,7 @@ mod tests {
     impl SmallDisk {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
-            let kind = Some("tmpfs");
-            mount(kind, dir.path(), kind, MsFlags::empty(), Some("size=32m")).unwrap();
+            mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), c"size=32m").unwrap();
             fs::write(dir.path().join("db"), vec![1; MIB]).unwrap();
             Self(dir)
         }
@@ -237,7 +236,7 @@ mod tests {
 
     impl Drop for SmallDisk {
         fn drop(&mut self) {
-            let _ = umount2(self.path(), MntFlags::MNT_DETACH);
+            let _ = unmount(self.path(), UnmountFlags::DETACH);
         }
     }
 

@@ -12,7 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::OFlag;
+use rustix::fs::OFlags;
 use swarm_disk::{AtomicWrite, Durability};
 
 use crate::LogStream;
@@ -92,7 +92,7 @@ impl Live {
             if is_rest || self.readers.iter().any(|reader| reader.path == path) {
                 continue;
             }
-            let nonblock = OFlag::O_NONBLOCK.bits();
+            let nonblock = OFlags::NONBLOCK.bits().cast_signed();
             match File::options().write(true).custom_flags(nonblock).open(&path) {
                 Ok(fifo) => {
                     let _ = rustix::pipe::fcntl_setpipe_size(&fifo, PIPE);

@@ -50,7 +50,7 @@ pub(crate) struct Messages {
 
 impl Messages {
     pub(crate) fn new(server: LogServer, origin: Origin) -> Self {
-        let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self { server, origin, host, zone: TimeZone::system(), begun: [Vec::new(), Vec::new()] }
     }
 

@@ -8,7 +8,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::Mode;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::io::Errno;
 
 const INPUT: &str = "in";
 const OUTPUT: [&str; 2] = ["out", "err"];
@@ -58,8 +59,8 @@ pub(crate) fn is_same(file: &fs::File, path: &Path) -> bool {
 }
 
 fn make_one(path: &Path) -> io::Result<()> {
-    match nix::unistd::mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR) {
-        Err(errno) if errno != nix::errno::Errno::EEXIST => Err(errno.into()),
+    match mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR) {
+        Err(errno) if errno != Errno::EXIST => Err(errno.into()),
         _ => Ok(()),
     }
 }

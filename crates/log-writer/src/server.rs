@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use nix::errno::Errno;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use swarm_types::log::server::{self, LogAddress, LogServer};
 use swarm_types::spec::Driver;
@@ -203,7 +203,7 @@ impl ServerLink {
             match socket.file.write(rest) {
                 Ok(count) if count < rest.len() => self.sent += count,
                 // Drop an oversized datagram, or it would be retried forever.
-                Err(error) if error.raw_os_error() == Some(Errno::EMSGSIZE as i32) => {
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => {
                     self.drop_first()
                 }
                 Ok(_) => self.drop_first(),

@@ -9,14 +9,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::unistd::{Pid, getppid};
+use rustix::process::{Pid, getppid};
 
 /// A pollable descriptor for SIGTERM, which this process blocks.
 #[derive(Debug)]
 pub(crate) struct ShutdownSignal {
     /// `None` if it cannot be created. The writer then runs until the output ends.
     signals: Option<SignalFd>,
-    shim: Pid,
+    shim: i32,
 }
 
 impl ShutdownSignal {
@@ -24,7 +24,7 @@ impl ShutdownSignal {
     pub(crate) fn watch() -> Self {
         let term: SigSet = [Signal::SIGTERM].into_iter().collect();
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        Self { signals: SignalFd::with_flags(&term, flags).ok(), shim: getppid() }
+        Self { signals: SignalFd::with_flags(&term, flags).ok(), shim: Pid::as_raw(getppid()) }
     }
 
     pub(crate) fn fd(&self) -> Option<BorrowedFd<'_>> {
@@ -35,6 +35,6 @@ impl ShutdownSignal {
     pub(crate) fn by_shim(&self) -> bool {
         let sent = self.signals.as_ref().and_then(|signals| signals.read_signal().ok().flatten());
         let sender = sent.and_then(|signal| i32::try_from(signal.ssi_pid).ok());
-        sender == Some(self.shim.as_raw())
+        sender == Some(self.shim)
     }
 }

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nix::unistd::getppid;
+use rustix::process::{Pid, getppid};
 
 /// The writer's file: the shim's process id, and the link targets of both pipes in `/proc`.
 const SOURCES: &str = "sources";
@@ -27,7 +27,7 @@ pub(crate) fn begin(dir: &Path) -> Pipes {
     let [stdout, stderr] = [3, 4].map(|fd| fs::read_link(format!("/proc/self/fd/{fd}")).ok());
     let (text, pipes) = match stdout.zip(stderr) {
         Some((stdout, stderr)) => (
-            format!("{}\n{}\n{}\n", getppid(), stdout.display(), stderr.display()),
+            format!("{}\n{}\n{}\n", Pid::as_raw(getppid()), stdout.display(), stderr.display()),
             Pipes::Inherited,
         ),
         None => match of_shim(dir) {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{SigSet, Signal};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::OFlags;
 
 use crate::dir::{self, Bounds};
 use crate::frame::{Kind, now};
@@ -257,7 +258,7 @@ impl Writer {
 }
 
 const IN: PollFlags = PollFlags::IN;
-const NONBLOCK: i32 = nix::fcntl::OFlag::O_NONBLOCK.bits();
+const NONBLOCK: i32 = OFlags::NONBLOCK.bits().cast_signed();
 
 /// Readiness of the descriptors after a poll.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]

@@ -6,11 +6,10 @@ use std::time::Duration;
 /// Time since the boot, including sleep.
 #[cfg(not(test))]
 pub(crate) fn boot_time() -> Duration {
-    use nix::time::{ClockId, clock_gettime};
+    use rustix::time::{ClockId, clock_gettime};
 
-    // Linux has CLOCK_BOOTTIME since version 2.6.39. On an error the clock stays at 0, and no node
-    // is declared down.
-    clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default()
+    // The conversion fails only for a negative time.
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
 /// Follows tokio's clock, which tests control.

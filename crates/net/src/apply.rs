@@ -8,6 +8,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use rustix::io::Errno;
 use tracing::warn;
 
 use crate::diff::{Change, Op};
@@ -84,7 +85,7 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             if Path::new("/proc/sys/net/ipv6").exists() {
                 match kernel.route.send([route::without_ipv6(link)]) {
                     // A link with an MTU below 1280 has no IPv6.
-                    Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => {}
+                    Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {}
                     other => other?,
                 }
             }
@@ -204,7 +205,9 @@ pub(crate) fn message(change: &Change) -> Message {
 
 pub(crate) fn absent(result: io::Result<()>) -> io::Result<()> {
     match result {
-        Err(error) if matches!(error.raw_os_error(), Some(libc::ENODEV | libc::ENOENT)) => Ok(()),
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NODEV | Errno::NOENT)) => {
+            Ok(())
+        }
         other => other,
     }
 }

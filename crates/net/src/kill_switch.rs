@@ -11,11 +11,11 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Stdio;
 
-use nix::sched::{CloneFlags, setns};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::netlink::Socket;
 use crate::netlink::nft::expr::Expr;
@@ -53,7 +53,7 @@ pub fn arm(program: &Path, path: &Path, owner: u32) -> io::Result<()> {
 ///
 /// An error of the kernel.
 pub fn run() -> io::Result<()> {
-    setns(io::stdout().as_fd(), CloneFlags::CLONE_NEWNET)?;
+    move_into_link_name_space(io::stdout().as_fd(), Some(LinkNameSpaceType::Network))?;
     let mut socket = Socket::open()?;
     let table = table();
     let owner = io::stdin();

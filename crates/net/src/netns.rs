@@ -6,15 +6,16 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddrV4, TcpListener};
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::statfs::{FsType, fstatfs};
-use rustix::fs::{FlockOperation, flock};
+use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{FlockOperation, FsWord, flock, fstatfs};
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use swarm_disk::mountinfo;
 use tracing::warn;
 
@@ -23,7 +24,7 @@ use crate::{names, private};
 
 /// Directory of the namespace files, below the run directory.
 pub(crate) const DIR: &str = "netns";
-const NSFS: FsType = FsType(0x6e73_6673);
+const NSFS: FsWord = 0x6e73_6673;
 /// Name of the threads that work here. The kernel reports it with each change of nftables, so our
 /// own changes can be recognised.
 pub(crate) const THREAD: &str = "swarm-net";
@@ -52,7 +53,7 @@ pub fn make(path: &Path) -> io::Result<File> {
     remove(path)?;
     unshare(CloneFlags::CLONE_NEWNET)?;
     File::create(path)?;
-    mount(Some(OWN), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    mount_bind(OWN, path)?;
     File::open(path)
 }
 
@@ -63,7 +64,7 @@ pub fn make(path: &Path) -> io::Result<File> {
 /// The file cannot be read.
 pub fn find(path: &Path) -> io::Result<Option<File>> {
     match File::open(path) {
-        Ok(file) => Ok((fstatfs(&file)?.filesystem_type() == NSFS).then_some(file)),
+        Ok(file) => Ok((fstatfs(&file)?.f_type == NSFS).then_some(file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -97,7 +98,7 @@ pub(crate) fn bind(netns: &File, path: &Path) -> io::Result<()> {
     remove(path)?;
     File::create(path)?;
     let source = format!("/proc/thread-self/fd/{}", netns.as_raw_fd());
-    Ok(mount(Some(source.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(mount_bind(source.as_str(), path)?)
 }
 
 /// Moves the calling thread into a namespace.
@@ -106,7 +107,7 @@ pub(crate) fn bind(netns: &File, path: &Path) -> io::Result<()> {
 ///
 /// An error of the kernel.
 pub fn enter(netns: &File) -> io::Result<()> {
-    Ok(setns(netns, CloneFlags::CLONE_NEWNET)?)
+    Ok(move_into_link_name_space(netns.as_fd(), Some(LinkNameSpaceType::Network))?)
 }
 
 /// Opens a TCP listener in the namespace at `path`; `None` if there is no namespace.
@@ -154,7 +155,7 @@ pub(crate) fn make_elsewhere(
 ///
 /// The file cannot be removed.
 pub fn remove(path: &Path) -> io::Result<()> {
-    while umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+    while unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -221,7 +222,7 @@ pub(crate) fn await_unused(dir: &Path) -> Result<(), NetError> {
 
 /// Undoes [`prepare`]: removes the directory, which must be empty.
 pub(crate) fn unprepare(dir: &Path) -> Result<(), NetError> {
-    while umount2(dir, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+    while unmount(dir, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
     match fs::remove_dir(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(NetError::file("remove", dir, error))
@@ -231,8 +232,8 @@ pub(crate) fn unprepare(dir: &Path) -> Result<(), NetError> {
 }
 
 fn share(dir: &Path) -> io::Result<()> {
-    mount(Some(dir), dir, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-    Ok(mount(None::<&str>, dir, None::<&str>, MsFlags::MS_SHARED, None::<&str>)?)
+    mount_bind(dir, dir)?;
+    Ok(mount_change(dir, MountPropagationFlags::SHARED)?)
 }
 
 /// Whether this mount namespace outlives this process, because the init process or another process

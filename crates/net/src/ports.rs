@@ -2,14 +2,10 @@
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::os::fd::AsRawFd;
 
-use nix::errno::Errno;
-use nix::sys::socket::{
-    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, setsockopt, socket,
-    sockopt,
-};
 use rand::RngExt;
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, ipproto, socket_with, sockopt};
 use swarm_types::spec::service::Protocol;
 
 /// First port of the dynamic port range, the same as in Docker.
@@ -52,20 +48,20 @@ fn ranges(text: &str) -> Vec<(u16, u16)> {
 /// because of old connections. If the kernel lacks the protocol, the port counts as free.
 pub(crate) fn is_free(protocol: Protocol, at: SocketAddr) -> bool {
     let (kind, number) = match protocol {
-        Protocol::Tcp => (SockType::Stream, SockProtocol::Tcp),
-        Protocol::Udp => (SockType::Datagram, SockProtocol::Udp),
-        Protocol::Sctp => (SockType::Stream, SockProtocol::Sctp),
+        Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
+        Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
+        Protocol::Sctp => (SocketType::STREAM, ipproto::SCTP),
     };
-    let flags = SockFlag::SOCK_CLOEXEC;
-    let family = if at.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
-    let Ok(probe) = socket(family, kind, flags, number) else { return true };
-    if at.is_ipv6() && setsockopt(&probe, sockopt::Ipv6V6Only, &true).is_err() {
+    let flags = SocketFlags::CLOEXEC;
+    let family = if at.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let Ok(probe) = socket_with(family, kind, flags, Some(number)) else { return true };
+    if at.is_ipv6() && sockopt::set_ipv6_v6only(&probe, true).is_err() {
         return false;
     }
-    if protocol == Protocol::Tcp && setsockopt(&probe, sockopt::ReuseAddr, &true).is_err() {
+    if protocol == Protocol::Tcp && sockopt::set_socket_reuseaddr(&probe, true).is_err() {
         return false;
     }
-    bind(probe.as_raw_fd(), &SockaddrStorage::from(at)) != Err(Errno::EADDRINUSE)
+    bind(&probe, &at) != Err(Errno::ADDRINUSE)
 }
 
 #[cfg(test)]

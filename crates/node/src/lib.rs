@@ -40,6 +40,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use tokio::task::JoinHandle;
 
 pub use crate::error::NodeError;
@@ -81,7 +82,7 @@ impl Node {
     pub async fn start(options: Options) -> Result<Self, NodeError> {
         let only = InstanceLock::claim()?;
         // A core dump of a manager would have the authority's key and all secrets.
-        if let Err(error) = nix::sys::prctl::set_dumpable(false) {
+        if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
             tracing::warn!(%error, "core dumps of this daemon may hold secrets");
         }
         let (accepted, users) = tokio::sync::mpsc::channel(api::users::BACKLOG);

@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use libc::{_IO, _IOR, _IOW, _IOWR};
-use nix::errno::Errno;
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, statfs};
+use rustix::fs::statfs;
+use rustix::io::Errno;
 
 const MAGIC: u32 = 0x94;
 /// The inode number of each subvolume's root.
@@ -185,12 +185,20 @@ fn code_of<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<
     // SAFETY: each request in this file encodes the size of its argument, so the kernel accesses only
     // that memory. The arguments consist of integers, and hold no pointers.
     let code = unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(argument)) };
-    Ok(Errno::result(code)?)
+    Ok(ioctl_result(code)?)
+}
+
+/// Interprets the return value of the `libc::ioctl` call that this thread has just made.
+pub(crate) fn ioctl_result(code: libc::c_int) -> Result<libc::c_int, Errno> {
+    if code == -1 {
+        return Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO));
+    }
+    Ok(code)
 }
 
 fn padded<const N: usize>(name: &OsStr) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    let used = bytes[..N - 1].get_mut(..name.len()).ok_or(Errno::ENAMETOOLONG)?;
+    let used = bytes[..N - 1].get_mut(..name.len()).ok_or(Errno::NAMETOOLONG)?;
     used.copy_from_slice(name.as_bytes());
     Ok(bytes)
 }
@@ -204,7 +212,7 @@ fn call_with_name(dir: &File, number: u32, name: &OsStr) -> io::Result<()> {
 }
 
 pub(crate) fn holds(path: &Path) -> bool {
-    statfs(path).is_ok_and(|found| found.filesystem_type() == BTRFS_SUPER_MAGIC)
+    statfs(path).is_ok_and(|found| found.f_type == libc::BTRFS_SUPER_MAGIC)
 }
 
 /// Whether the path is the root of a subvolume. For the pool's folder, this means that the pool is open.
@@ -252,8 +260,8 @@ pub(crate) fn cancel_balance(root: &File) -> io::Result<()> {
     const CANCEL: libc::c_ulong = 2;
     // SAFETY: the request takes its argument by value.
     let code = unsafe { libc::ioctl(root.as_raw_fd(), _IOW::<libc::c_int>(MAGIC, 33), CANCEL) };
-    match Errno::result(code) {
-        Ok(_) | Err(Errno::ENOTCONN) => Ok(()),
+    match ioctl_result(code) {
+        Ok(_) | Err(Errno::NOTCONN) => Ok(()),
         Err(cause) => Err(cause.into()),
     }
 }
@@ -262,7 +270,7 @@ fn exclusive<T>(root: &File, request: libc::Ioctl, argument: &mut T) -> io::Resu
     match code_of(root, request, argument)? {
         0 => Ok(()),
         // Another resize or balance is running.
-        _ => Err(Errno::EBUSY.into()),
+        _ => Err(Errno::BUSY.into()),
     }
 }
 
@@ -337,7 +345,7 @@ pub(crate) fn search(
     let mut rest = &search.found[..];
     let mut last = None;
     for _ in 0..search.count {
-        let (key, data) = take_item(&mut rest).ok_or(Errno::EBADMSG)?;
+        let (key, data) = take_item(&mut rest).ok_or(Errno::BADMSG)?;
         visit(key, data);
         last = Some(key);
     }

@@ -4,14 +4,15 @@
 //! formatted. Growth goes upwards from the file to the device to btrfs, and a cut goes downwards. So btrfs
 //! never exceeds the file, and a growth into the file's unused tail ends either one after a crash.
 
+use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::errno::Errno;
 use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
 use crate::budget::MIB;
 use crate::loop_device::{self, LoopDevice};
@@ -30,7 +31,7 @@ const MKFS_OPTIONS: [&str; 7] = [
     "--nodesize=4096",
 ];
 /// A move that a crash has interrupted must not resume before the budget has allowed it again.
-const MOUNT_OPTIONS: &str = "nodiscard,nodatacow,skip_balance";
+const MOUNT_OPTIONS: &CStr = c"nodiscard,nodatacow,skip_balance";
 
 /// Loads the kernel's modules, so that a host without them gets no file.
 pub(crate) fn check_kernel(dir: &Path) -> Result<(), Error> {
@@ -39,16 +40,16 @@ pub(crate) fn check_kernel(dir: &Path) -> Result<(), Error> {
     lack_of_support(mount_device(Path::new("/dev/null"), dir)).map_or(Ok(()), Err)
 }
 
-fn lack_of_support(mounted: nix::Result<()>) -> Option<Error> {
+fn lack_of_support(mounted: rustix::io::Result<()>) -> Option<Error> {
     match mounted {
-        Err(Errno::ENODEV) => Some(Error::Unsupported { reason: "the kernel has no btrfs".into() }),
-        Err(cause @ Errno::EPERM) => Some(Error::unsupported("mount btrfs")(cause)),
+        Err(Errno::NODEV) => Some(Error::Unsupported { reason: "the kernel has no btrfs".into() }),
+        Err(cause @ Errno::PERM) => Some(Error::unsupported("mount btrfs")(cause)),
         _ => None,
     }
 }
 
-fn mount_device(device: &Path, root: &Path) -> nix::Result<()> {
-    nix::mount::mount(Some(device), root, Some("btrfs"), mount_point::FLAGS, Some(MOUNT_OPTIONS))
+fn mount_device(device: &Path, root: &Path) -> rustix::io::Result<()> {
+    rustix::mount::mount(device, root, "btrfs", mount_point::FLAGS, MOUNT_OPTIONS)
 }
 
 pub(crate) fn remove_drafts(dir: &Path) -> io::Result<()> {
@@ -65,7 +66,7 @@ pub(crate) fn create(dir: &Path, size: u64) -> Result<(), Error> {
     let draft = tempfile::Builder::new().prefix(DRAFT_PREFIX).tempfile_in(dir);
     let draft = draft.map_err(Error::io("create the pool file"))?;
     fallocate(&draft, FallocateFlags::empty(), 0, size).map_err(|cause| match cause {
-        rustix::io::Errno::OPNOTSUPP => Error::unsupported("preallocate the pool file")(cause),
+        Errno::OPNOTSUPP => Error::unsupported("preallocate the pool file")(cause),
         _ => Error::io("preallocate the pool file")(cause),
     })?;
     program::run(Command::new("mkfs.btrfs").args(MKFS_OPTIONS).arg(draft.path()))?;
@@ -86,7 +87,7 @@ pub(crate) fn mount(dir: &Path, root: &Path) -> Result<(), Error> {
     let device = LoopDevice::attach(&file).map_err(Error::unsupported("attach a loop device"))?;
     device.configure_queue().map_err(Error::unsupported("configure the loop device"))?;
     if let Err(cause) = mount_device(&device.path, root) {
-        let reason = format!("btrfs cannot mount it ({}); `dmesg` has the details", cause.desc());
+        let reason = format!("btrfs cannot mount it ({cause}); `dmesg` has the details");
         return Err(lack_of_support(Err(cause)).unwrap_or(Error::Damaged { path, reason }));
     }
     if let Err(error) = fill_holes(&file) {

@@ -10,8 +10,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nix::errno::Errno;
 use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+
+use crate::btrfs::ioctl_result;
 
 pub(crate) const CONTROL: &str = "/dev/loop-control";
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,7 +74,10 @@ impl LoopDevice {
             }
             let attached = Self::attach_free(file);
             let lost_race = attached.as_ref().is_err_and(|error| {
-                matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EBUSY | libc::ENXIO))
+                matches!(
+                    Errno::from_io_error(error),
+                    Some(Errno::AGAIN | Errno::BUSY | Errno::NXIO)
+                )
             });
             if !lost_race || Instant::now() >= deadline {
                 return attached;
@@ -93,7 +98,7 @@ impl LoopDevice {
         flock(file, FlockOperation::NonBlockingLockExclusive)?;
         let control = File::open(CONTROL)?;
         // SAFETY: the request has no argument.
-        let number = Errno::result(unsafe { libc::ioctl(control.as_raw_fd(), GET_FREE, 0) })?;
+        let number = ioctl_result(unsafe { libc::ioctl(control.as_raw_fd(), GET_FREE, 0) })?;
         let path = PathBuf::from(format!("/dev/loop{number}"));
         let writable = File::options().read(true).write(true).open(&path)?;
         let config = Config {
@@ -104,7 +109,7 @@ impl LoopDevice {
             ..Config::default()
         };
         // SAFETY: `Config` has the layout of `loop_config`.
-        Errno::result(unsafe { libc::ioctl(writable.as_raw_fd(), CONFIGURE, &raw const config) })?;
+        ioctl_result(unsafe { libc::ioctl(writable.as_raw_fd(), CONFIGURE, &raw const config) })?;
         // Some kernels refuse to mount a device that is open for writing.
         Ok(Self { handle: File::open(&path)?, path })
     }
@@ -112,7 +117,7 @@ impl LoopDevice {
     pub(crate) fn is_backed_by(&self, file: &Metadata) -> io::Result<bool> {
         let mut status = Status::default();
         // SAFETY: `Status` has the layout of `loop_info64`.
-        Errno::result(unsafe {
+        ioctl_result(unsafe {
             libc::ioctl(self.handle.as_raw_fd(), GET_STATUS64, &raw mut status)
         })?;
         Ok(status.device == file.dev() && status.inode == file.ino())
@@ -128,7 +133,7 @@ impl LoopDevice {
 
     pub(crate) fn resize_to_file(&self) -> io::Result<()> {
         // SAFETY: the request has no argument.
-        Errno::result(unsafe { libc::ioctl(self.handle.as_raw_fd(), SET_CAPACITY, 0) })?;
+        ioctl_result(unsafe { libc::ioctl(self.handle.as_raw_fd(), SET_CAPACITY, 0) })?;
         Ok(())
     }
 }

@@ -8,17 +8,17 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{
     AtFlags, CWD, IFlags, StatxAttributes, StatxFlags, ioctl_getflags, ioctl_setflags, statx,
 };
 use rustix::io::Errno;
+use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount};
 
 use crate::Error;
 
 /// Reads must not count as changes, and the pool holds files that other nodes sent.
-pub(crate) const FLAGS: MsFlags =
-    MsFlags::MS_NOATIME.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV);
+pub(crate) const FLAGS: MountFlags =
+    MountFlags::NOATIME.union(MountFlags::NOSUID).union(MountFlags::NODEV);
 
 pub(crate) fn is_mounted(path: &Path) -> bool {
     statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
@@ -42,15 +42,14 @@ pub(crate) fn prepare(path: &Path) -> io::Result<()> {
 
 pub(crate) fn bind(source: &Path, path: &Path) -> io::Result<()> {
     prepare(path)?;
-    mount(Some(source), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-    let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | FLAGS;
-    Ok(mount(None::<&str>, path, None::<&str>, flags, None::<&str>)?)
+    mount_bind(source, path)?;
+    Ok(mount_remount(path, MountFlags::BIND | FLAGS, "")?)
 }
 
 /// Processes that still use the pool keep it alive until they exit.
 pub(crate) fn unmount(path: &Path) -> io::Result<()> {
     if is_mounted(path) {
-        umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
+        rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
     Ok(())
 }

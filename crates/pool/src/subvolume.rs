@@ -10,10 +10,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, fstatfs};
 use rustix::fs::{
-    AtFlags, Dir, FlockOperation, Mode, OFlags, ResolveFlags, XattrFlags, flock, getxattr, openat2,
-    setxattr, syncfs, unlinkat,
+    AtFlags, Dir, FlockOperation, Mode, OFlags, ResolveFlags, XattrFlags, flock, fstatfs, getxattr,
+    openat2, setxattr, syncfs, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -185,7 +184,7 @@ fn open(subvolume: &Path) -> io::Result<File> {
 
 fn is_subvolume(dir: &File) -> io::Result<bool> {
     Ok(dir.metadata()?.ino() == btrfs::ROOT_INODE
-        && fstatfs(dir)?.filesystem_type() == BTRFS_SUPER_MAGIC)
+        && fstatfs(dir)?.f_type == libc::BTRFS_SUPER_MAGIC)
 }
 
 fn invalid(path: &Path) -> io::Error {

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::{Buf, Bytes, BytesMut};
 use containerd_client::services::v1::ResizePtyRequest;
 use futures::future::BoxFuture;
-use nix::sys::stat::Mode;
+use rustix::fs::{CWD, Mode, mkfifoat};
 use swarm_log_writer::live::{self, Content, HEAD, TIME};
 use swarm_log_writer::pipes;
 use tokio::io::AsyncReadExt;
@@ -83,7 +83,7 @@ impl Runtime {
                 return Err(Error::NoLogs { id: id.into() });
             }
             let fifo = log_dir.join(format!("{}{:016x}", live::PREFIX, rand::random::<u64>()));
-            nix::unistd::mkfifo(&fifo, Mode::S_IRUSR | Mode::S_IWUSR)
+            mkfifoat(CWD, &fifo, Mode::RUSR | Mode::WUSR)
                 .map_err(|errno| Error::io("make a pipe")(errno.into()))?;
             let pipe = OpenOptions::new().read_write(true).open_receiver(&fifo);
             let mut attached = Attached {
@@ -312,7 +312,7 @@ mod tests {
         flush::make(&log_dir).unwrap();
         pipes::make(&log_dir, false).unwrap();
         let fifo = log_dir.join(format!("{}1", live::PREFIX));
-        nix::unistd::mkfifo(&fifo, Mode::S_IRUSR | Mode::S_IWUSR).unwrap();
+        mkfifoat(CWD, &fifo, Mode::RUSR | Mode::WUSR).unwrap();
         let mut attached = Attached {
             _client: Clients::default().enter("ended"),
             pipe: OpenOptions::new().read_write(true).open_receiver(&fifo).unwrap(),

@@ -5,15 +5,16 @@
 
 pub(crate) mod links;
 
+use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use containerd_client::types::Mount;
-use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{Mode, OFlags, open};
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
 
 /// Mount point of a root file system, visible only to the thread that mounted it.
 const PLACE: &str = ".image";
@@ -75,10 +76,9 @@ impl Layers {
         let place = dir.join(PLACE);
         fs::create_dir_all(&place)?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_FS)?;
-        let private = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
-        mount(None::<&str>, "/", None::<&str>, private, None::<&str>)?;
+        mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         if let (None, [only]) = (&self.own, &self.below[..]) {
-            mount(Some(only), &place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+            mount_bind(only, &place)?;
         } else {
             let (base, names) = relative(&self.below);
             // The kernel limits mount options to one page. Paths relative to the directory of most
@@ -86,14 +86,14 @@ impl Layers {
             std::env::set_current_dir(base)?;
             let mut options = self.options.clone();
             options.push(format!("lowerdir={}", names.join(":")));
-            let mut flags = MsFlags::MS_RDONLY;
+            let mut flags = MountFlags::RDONLY;
             if let Some((upper, work)) = &self.own {
                 let own = format!("upperdir={},workdir={}", upper.display(), work.display());
                 options.push(own);
-                flags = MsFlags::empty();
+                flags = MountFlags::empty();
             }
-            let options = options.join(",");
-            mount(Some("overlay"), &place, Some("overlay"), flags, Some(options.as_str()))?;
+            let options = CString::new(options.join(","))?;
+            mount("overlay", &place, "overlay", flags, options.as_c_str())?;
         }
         let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::PATH;
         Ok(open(&place, flags, Mode::empty())?)

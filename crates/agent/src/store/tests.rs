@@ -2,7 +2,6 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::pin::pin;
 
-use nix::fcntl::{Flock, FlockArg};
 use proptest::prelude::*;
 use swarm_types::TaskState;
 use swarm_types::fault::TaskFault;
@@ -138,12 +137,12 @@ async fn open_waits_for_previous_user_of_tree() {
     let dir = tempfile::tempdir().unwrap();
     after(dir.path(), Vec::new()).await;
     let tree = File::open(dir.path().join("tasks/db")).unwrap();
-    let held = Flock::lock(tree, FlockArg::LockExclusive).unwrap();
+    tree.lock().unwrap();
     let mut opening = pin!(Store::open(dir.path()));
 
     let early = timeout(Duration::from_millis(1200), &mut opening).await;
     assert!(early.is_err(), "it was opened, or given up");
-    drop(held);
+    tree.unlock().unwrap();
 
     opening.await.unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use swarm_crypto::ca::NodeKey;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -19,10 +19,11 @@ const HELLO: [u8; 6] = [0x16, 3, 1, 2, 0, 1];
 
 /// Raises the limit of open files, because this process has both ends of all connections.
 fn make_room() {
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    let limit = getrlimit(Resource::Nofile);
     let wanted = 3 * HALF_OPEN as u64;
-    if soft < wanted {
-        setrlimit(Resource::RLIMIT_NOFILE, wanted, hard.max(wanted)).unwrap();
+    if limit.current.is_some_and(|soft| soft < wanted) {
+        let maximum = limit.maximum.map(|hard| hard.max(wanted));
+        setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).unwrap();
     }
 }
 

@@ -23,6 +23,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
+use rustix::io::Errno;
 use swarm_types::fault::HostFault;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::spec::service::Protocol;
@@ -154,7 +155,7 @@ impl Encryption {
 pub(crate) fn remove(kernel: &mut Kernel) -> Result<(), NetError> {
     match bring(None) {
         // This kernel has no IPsec.
-        Err(error) if error.raw_os_error() == Some(libc::EPROTONOSUPPORT) => {}
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTONOSUPPORT) => {}
         other => other.map_err(|source| failed("stop to encrypt packets", source))?,
     }
     let table = Table { family: Family::Inet, name: TABLE, chains: Vec::new() };

@@ -5,6 +5,8 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
+use rustix::io::Errno;
+
 use super::legacy;
 use crate::error::NetError;
 use crate::host::HostNetwork;
@@ -70,7 +72,9 @@ fn call(socket: &mut Socket, family: Family) -> io::Result<()> {
 /// Removes Swarm's jump. Also removes the chains and the table, unless they are in use.
 pub(crate) fn remove() -> Result<(), NetError> {
     let removed = families().try_for_each(|family| match remove_from(family) {
-        Err(error) if matches!(error.raw_os_error(), Some(libc::EBUSY | libc::ENOENT)) => Ok(()),
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::BUSY | Errno::NOENT)) => {
+            Ok(())
+        }
         other => other,
     });
     removed.map_err(|source| NetError::kernel(format!("remove the chain {CHAIN}"), source))

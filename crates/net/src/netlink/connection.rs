@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::channel::mpsc::UnboundedReceiver;
-use nix::sys::socket::{setsockopt, sockopt};
 use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::{NLM_F_DUMP_INTR, NetlinkMessage, NetlinkPayload};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::proto::{Connection, ConnectionHandle};
 use rtnetlink::sys::protocols::NETLINK_ROUTE;
 use rtnetlink::sys::{AsyncSocket, SocketAddr};
+use rustix::net::sockopt;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
@@ -169,7 +169,7 @@ impl Links {
         let socket = connection.socket_mut().socket_mut();
         socket.set_listen_all_namespaces(true)?;
         // Use a large buffer: dozens of tasks may start and stop between two reads.
-        let _ = setsockopt(socket, sockopt::RcvBufForce, &ROOM);
+        let _ = sockopt::set_socket_recv_buffer_size_force(socket, ROOM);
         Ok(Self { connection, news })
     }
 

@@ -26,6 +26,7 @@ use rtnetlink::{
     LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
     RouteMessageBuilder,
 };
+use rustix::io::Errno;
 
 pub(crate) use super::connection::{Links, Message, RouteSocket};
 use super::lenient::LenientMessage;
@@ -308,7 +309,7 @@ pub(crate) fn link(route: &mut RouteSocket, name: &str) -> io::Result<Option<Lin
     let link = LinkUnspec::new_with_name(name).append_extra_attribute(plain()).build();
     match route.ask(&question(RouteNetlinkMessage::GetLink(link), 0)) {
         Ok(answers) => Ok(answers.into_iter().find_map(link_of)),
-        Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(None),
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NODEV) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -3,12 +3,12 @@
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
-use nix::sys::socket::{setsockopt, sockopt};
 use rtnetlink::packet_core::{NLM_F_DUMP, NLM_F_DUMP_INTR, NLMSG_DONE, NLMSG_ERROR};
 use rtnetlink::sys::{
     self,
     protocols::{NETLINK_GENERIC, NETLINK_NETFILTER, NETLINK_SOCK_DIAG, NETLINK_XFRM},
 };
+use rustix::net::sockopt::{self, Timeout};
 
 use super::DEADLINE;
 use super::message::{self, Answer, Message};
@@ -55,12 +55,11 @@ impl Socket {
         socket.bind_auto()?;
         socket.set_ext_ack(true)?;
         socket.set_cap_ack(true)?;
-        let deadline = nix::sys::time::TimeVal::new(DEADLINE.as_secs().cast_signed(), 0);
-        setsockopt(&socket, sockopt::ReceiveTimeout, &deadline)?;
+        sockopt::set_socket_timeout(&socket, Timeout::Recv, Some(DEADLINE))?;
         // Larger buffers need CAP_NET_ADMIN. A process without it can only read, and the default
         // size is enough for that.
-        let _ = setsockopt(&socket, sockopt::SndBufForce, &ROOM);
-        let _ = setsockopt(&socket, sockopt::RcvBufForce, &ROOM);
+        let _ = sockopt::set_socket_send_buffer_size_force(&socket, ROOM);
+        let _ = sockopt::set_socket_recv_buffer_size_force(&socket, ROOM);
         Ok(Self { socket, sequence: 0 })
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP};
+use rustix::io::Errno;
 use swarm_types::spec::service::Protocol;
 
 use super::conntrack::Flow;
@@ -47,7 +48,7 @@ pub(crate) fn destroy(socket: &mut Socket, flow: Flow) -> io::Result<()> {
     match socket.send(vec![request(DESTROY, NLM_F_ACK, family, connection)]) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         // Without CONFIG_INET_DIAG_DESTROY, the program learns of the end when it sends.
-        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::OPNOTSUPP) => Ok(()),
         other => other,
     }
 }

@@ -4,6 +4,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 
+use rustix::io::Errno;
+
 use super::diff::Op;
 use super::{BRIDGE, Overlay, OverlayNetns, VXLAN};
 use crate::error::NetError;
@@ -74,7 +76,9 @@ fn step(
 /// Ignores the error that a port does not exist. A port vanishes with the namespace of its task.
 pub(super) fn absent(result: io::Result<()>) -> io::Result<()> {
     match result {
-        Err(error) if matches!(error.raw_os_error(), Some(libc::ENODEV | libc::ENOENT)) => Ok(()),
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NODEV | Errno::NOENT)) => {
+            Ok(())
+        }
         other => other,
     }
 }

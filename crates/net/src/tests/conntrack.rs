@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::socket::{setsockopt, sockopt};
+use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
 use super::cluster::{Lan, Node, endpoint, network, seen_from, service};
@@ -108,10 +108,10 @@ fn connections_to_an_earlier_task_end_before_its_address_is_reused() {
 fn connections_to_an_earlier_task_end_also_after_a_failed_sweep() {
     reuse_address(|node, network, caller| {
         // The sweep cannot enter a namespace of another kind.
-        let other = Some("/proc/self/ns/uts");
-        mount(other, caller, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+        let other = "/proc/self/ns/uts";
+        mount_bind(other, caller).unwrap();
         let failed = node.apply(&[network]);
-        umount2(caller, MntFlags::MNT_DETACH).unwrap();
+        unmount(caller, UnmountFlags::DETACH).unwrap();
         assert!(failed.is_err());
     });
 }

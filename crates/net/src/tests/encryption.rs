@@ -4,17 +4,15 @@
 mod cluster_wide;
 
 use std::net::{Ipv4Addr, UdpSocket};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
-};
-use nix::sys::time::TimeVal;
+use rustix::net::sockopt::{self, Timeout};
+use rustix::net::{AddressFamily, RecvFlags, SocketType, eth, recv, socket};
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 use swarm_types::{ClusterTime, Sensitive, defaults};
@@ -54,12 +52,11 @@ struct Capture(OwnedFd);
 impl Capture {
     fn start(lan: &Lan) -> Self {
         let open = || {
-            let family = AddressFamily::Packet;
-            let kind = SockType::Raw;
-            let capture = socket(family, kind, SockFlag::empty(), SockProtocol::EthAll).unwrap();
-            setsockopt(&capture, sockopt::RcvBufForce, &(16 << 20)).unwrap();
-            let max_wait = TimeVal::new(TIMEOUT.as_secs().cast_signed(), 0);
-            setsockopt(&capture, sockopt::ReceiveTimeout, &max_wait).unwrap();
+            let family = AddressFamily::PACKET;
+            let kind = SocketType::RAW;
+            let capture = socket(family, kind, Some(eth::ALL)).unwrap();
+            sockopt::set_socket_recv_buffer_size_force(&capture, 16 << 20).unwrap();
+            sockopt::set_socket_timeout(&capture, Timeout::Recv, Some(TIMEOUT)).unwrap();
             capture
         };
         Self(lan.within(open))
@@ -77,7 +74,7 @@ impl Capture {
         let mut packet = [0; 2048];
         let mut saw = false;
         loop {
-            let length = recv(self.0.as_raw_fd(), &mut packet, MsgFlags::empty()).unwrap();
+            let (length, _) = recv(&self.0, &mut packet[..], RecvFlags::empty()).unwrap();
             let has = |text: &[u8]| packet[..length].windows(text.len()).any(|it| it == text);
             if has(last.as_bytes()) {
                 return saw;

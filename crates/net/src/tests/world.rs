@@ -2,18 +2,17 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::socket::{
-    AddressFamily, Backlog, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrStorage, bind,
-    connect, listen, setsockopt, socket, sockopt,
-};
-use nix::sys::time::TimeVal;
 use rtnetlink::packet_core::NLM_F_ACK;
+use rustix::net::sockopt::{self, Timeout};
+use rustix::net::{
+    AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, listen, socket_with,
+};
 use swarm_types::spec::service::Protocol;
 use testkit::{Wait, wanted};
 
@@ -216,23 +215,22 @@ pub(super) fn answer_at(
 
 /// For SCTP, the standard library's TCP types work with this socket.
 fn sctp(at: SocketAddr) -> OwnedFd {
-    let family = if at.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
-    let protocol = Some(SockProtocol::Sctp);
-    socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, protocol).unwrap()
+    let family = if at.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let protocol = Some(ipproto::SCTP);
+    socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, protocol).unwrap()
 }
 
 fn listen_sctp(at: SocketAddr) -> TcpListener {
     let socket = sctp(at);
-    bind(socket.as_raw_fd(), &SockaddrStorage::from(at)).unwrap();
-    listen(&socket, Backlog::new(8).unwrap()).unwrap();
+    bind(&socket, &at).unwrap();
+    listen(&socket, 8).unwrap();
     socket.into()
 }
 
 fn connect_sctp(to: SocketAddr, max_wait: Duration) -> io::Result<TcpStream> {
     let socket = sctp(to);
-    let max_wait = TimeVal::new(max_wait.as_secs().cast_signed(), 0);
-    setsockopt(&socket, sockopt::SendTimeout, &max_wait)?;
-    connect(socket.as_raw_fd(), &SockaddrStorage::from(to))?;
+    sockopt::set_socket_timeout(&socket, Timeout::Send, Some(max_wait))?;
+    connect(&socket, &to)?;
     Ok(socket.into())
 }
 
@@ -283,13 +281,13 @@ fn ask_for(
 /// Connects from a port that other connections of the namespace may also use.
 pub(super) fn connect_from(port: u16, to: SocketAddr) -> io::Result<TcpStream> {
     let SocketAddr::V4(to) = to else { return Err(io::ErrorKind::InvalidInput.into()) };
-    let flags = SockFlag::SOCK_CLOEXEC;
-    let socket = socket(AddressFamily::Inet, SockType::Stream, flags, None)?;
-    setsockopt(&socket, sockopt::ReuseAddr, &true)?;
+    let flags = SocketFlags::CLOEXEC;
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
     // Closing with a reset keeps the port free for the same destination.
-    setsockopt(&socket, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 })?;
-    bind(socket.as_raw_fd(), &SockaddrIn::new(0, 0, 0, 0, port))?;
-    connect(socket.as_raw_fd(), &SockaddrIn::from(to))?;
+    sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+    bind(&socket, &SocketAddr::from(([0, 0, 0, 0], port)))?;
+    connect(&socket, &to)?;
     Ok(socket.into())
 }
 

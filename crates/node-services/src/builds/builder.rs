@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
+use rustix::fs::{CWD, mkfifoat};
 use swarm_net::{AttachRequest, Mode};
 use swarm_runtime::{Exit, LogQuery, Network, OomCounters};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
@@ -244,7 +245,7 @@ impl Builder {
             self.cache.open()?;
             DirBuilder::new().recursive(true).mode(0o700).create(&self.run_dir)?;
             let fifo = self.run_dir.join(LIFELINE);
-            nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU)?;
+            mkfifoat(CWD, &fifo, rustix::fs::Mode::RWXU)?;
             let lifeline = File::options().read(true).write(true).open(fifo)?;
             let listener = UnixListener::bind(self.run_dir.join(network::SOCKET))?;
             let mut container = self.config.container(&self.cache, &self.run_dir, &mirror)?;

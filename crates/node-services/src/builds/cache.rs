@@ -94,7 +94,7 @@ impl Cache {
     /// Syncs the cache after its builder has stopped.
     pub(super) async fn close(&self) {
         let dir = self.dir.clone();
-        let sync = move || io::Result::Ok(nix::unistd::syncfs(File::open(dir)?)?);
+        let sync = move || io::Result::Ok(rustix::fs::syncfs(File::open(dir)?)?);
         if let Ok(Ok(())) = tokio::task::spawn_blocking(sync).await {
             self.update(|it| it.unsynced_in = None);
         }

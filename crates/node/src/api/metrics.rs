@@ -19,9 +19,9 @@ pub(crate) async fn of(view: &View, daemon: &Daemon) -> v1::MetricsResponse {
     let files = daemon.dir.certificate_files().ok();
     let certificate = files.as_ref().and_then(|files| files.load().ok().flatten());
     let expires = certificate.map(|it| it.certificate.not_after);
-    let hostname = nix::unistd::gethostname().unwrap_or_default();
+    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let mut families = vec![certificates(expires, files.as_ref())];
-    families.extend(member.parts.gather(&daemon.runtime, &hostname.to_string_lossy()).await);
+    families.extend(member.parts.gather(&daemon.runtime, &hostname).await);
     if let Some(manager) = view.manager() {
         families.extend([manager.raft().gather(), manager.gather()].concat());
     }

@@ -179,9 +179,7 @@ impl NodeLocal for NodeService {
         let mut info = v1::InfoResponse {
             version: self.daemon.options.version.clone(),
             containerd_version: self.daemon.runtime.version().to_owned(),
-            hostname: nix::unistd::gethostname()
-                .map(|name| name.to_string_lossy().into_owned())
-                .unwrap_or_default(),
+            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             ..v1::InfoResponse::default()
         };
         let view = self.lifecycle.settled(BUSY).await;

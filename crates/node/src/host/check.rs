@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use nix::unistd::{AccessFlags, access, geteuid};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::geteuid;
 use swarm_runtime::apparmor::LoadError;
 use swarm_runtime::containerd_version;
 use tokio::process::Command;
@@ -174,9 +176,9 @@ fn writable(what: &str, dir: &Path, flag: &str) -> Finding {
     let there = dir.ancestors().find(|it| it.exists()).unwrap_or(Path::new("/"));
     let place = dir.display();
     let refused = if there.is_dir() {
-        access(there, AccessFlags::W_OK | AccessFlags::X_OK).err()
+        access(there, Access::WRITE_OK | Access::EXEC_OK).err()
     } else {
-        Some(nix::Error::ENOTDIR)
+        Some(Errno::NOTDIR)
     };
     match refused {
         None => fine(format!("{what} {place}")),

@@ -90,6 +90,7 @@ async fn accept(claim: tokio::net::UnixListener) {
 
 /// The process that listens on the socket; `None` when none accepts a connection in time, as a
 /// daemon would.
+// Not rustix: it cannot represent pid 0, which the kernel reports for another pid namespace.
 fn holder(name: &[u8]) -> Option<UnixCredentials> {
     let stream =
         socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).ok()?;

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
 use super::instance_lock::InstanceLock;
@@ -14,7 +13,7 @@ use crate::daemon::connect;
 use crate::{NodeError, Options};
 
 /// The signal for a daemon whose host shuts down.
-pub const HOST_STOPS: i32 = Signal::SIGPWR as i32;
+pub const HOST_STOPS: i32 = Signal::POWER.as_raw();
 
 /// Time that a daemon has to stop; it has deadlines of its own.
 const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(80);
@@ -39,7 +38,9 @@ pub async fn stop_tasks(options: &Options) -> Result<usize, NodeError> {
         let daemon = InstanceLock::daemon();
         if let Some(pid) = daemon.filter(|_| daemon != notified) {
             // An error means that it has ended.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGPWR);
+            if let Some(pid) = Pid::from_raw(pid) {
+                let _ = kill_process(pid, Signal::POWER);
+            }
             notified = daemon;
         }
         sleep(POLL_INTERVAL).await;

@@ -96,7 +96,7 @@ fn try_lock(path: &Path) -> io::Result<Flock<File>> {
     let lock = lock.map_err(|(_, errno)| errno)?;
     let named = fs::symlink_metadata(path)?;
     // The ancestor of a missing state directory may be open to all, as `/tmp` is.
-    if !named.is_dir() || named.uid() != nix::unistd::geteuid().as_raw() {
+    if !named.is_dir() || named.uid() != rustix::process::geteuid().as_raw() {
         return Err(io::Error::other("another user has created it"));
     }
     // The previous holder removes the folder before it releases the lock.

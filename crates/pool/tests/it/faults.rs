@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::thread;
 
+use rustix::fs::OFlags;
 use swarm_pool::{Error, subvolume};
 use testkit::Wait;
 
@@ -56,7 +57,7 @@ fn power_cut_loses_no_acknowledged_write() {
     // The first writes of a round append. Later ones overwrite, before and after a snapshot.
     for round in 0..6 {
         let path = volume.join(format!("log-{round}"));
-        let flags = if round % 2 == 0 { 0 } else { libc::O_DIRECT };
+        let flags = if round % 2 == 0 { 0 } else { OFlags::DIRECT.bits().cast_signed() };
         let log =
             File::options().create_new(true).write(true).custom_flags(flags).open(&path).unwrap();
         let acknowledged = Arc::new(AtomicU64::new(0));

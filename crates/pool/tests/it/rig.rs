@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::mount::{UnmountFlags, unmount};
 use swarm_pool::{Pool, subvolume};
 use tempfile::TempDir;
 use testkit::Wait;
@@ -108,8 +109,9 @@ impl Rig {
     }
 
     pub(crate) fn reboot(&self) {
-        nix::mount::umount2(self.pool.root(), nix::mount::MntFlags::MNT_DETACH).unwrap();
-        Wait::DEFAULT.until("the disk is unmounted", || nix::mount::umount(&self.disk).is_ok());
+        unmount(self.pool.root(), UnmountFlags::DETACH).unwrap();
+        Wait::DEFAULT
+            .until("the disk is unmounted", || unmount(&self.disk, UnmountFlags::empty()).is_ok());
         Wait::DEFAULT
             .until("the disk is detached", || sh(self.dir.path(), "losetup -j img").is_empty());
         sh(self.dir.path(), "mount -o loop img disk");
@@ -120,7 +122,7 @@ impl Rig {
 impl Drop for Rig {
     fn drop(&mut self) {
         for path in [self.pool.root(), &self.disk] {
-            let _ = nix::mount::umount2(path, nix::mount::MntFlags::MNT_DETACH);
+            let _ = unmount(path, UnmountFlags::DETACH);
         }
     }
 }

@@ -40,7 +40,11 @@ fn every_kind_of_change_is_noticed() {
     fs::write(&table, [1; 16384]).unwrap();
     fs::write(volume.join("spare"), "").unwrap();
     let file = File::options().read(true).write(true).open(&table).unwrap();
-    let direct = File::options().write(true).custom_flags(libc::O_DIRECT).open(&table).unwrap();
+    let direct = File::options()
+        .write(true)
+        .custom_flags(OFlags::DIRECT.bits().cast_signed())
+        .open(&table)
+        .unwrap();
     // SAFETY: a new mapping of the file's first page.
     let page = unsafe { mmap(ptr::null_mut(), 4096, ProtFlags::WRITE, MapFlags::SHARED, &file, 0) }
         .unwrap();
@@ -106,7 +110,10 @@ fn snapshots_do_not_change_under_direct_writers() {
     let rig = Rig::ext4(320);
     let volume = rig.volume();
     fs::write(volume.join("table"), [0; 16384]).unwrap();
-    let table = File::options().write(true).custom_flags(libc::O_DIRECT).open(volume.join("table"));
+    let table = File::options()
+        .write(true)
+        .custom_flags(OFlags::DIRECT.bits().cast_signed())
+        .open(volume.join("table"));
     let table = table.unwrap();
     let writers = [0, 4096, 8192, 12288].map(|offset| {
         let table = table.try_clone().unwrap();

@@ -1,5 +1,6 @@
 //! Members whose disk is full keep running and do not block the cluster.
 
+use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -7,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use swarm_disk::FreeSpace;
 use swarm_types::{Change, Group};
 use testkit::eventually;
@@ -123,9 +124,8 @@ struct SmallDisk(tempfile::TempDir);
 impl SmallDisk {
     fn new(size: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let kind = Some("tmpfs");
-        let size = format!("size={size}");
-        mount(kind, dir.path(), kind, MsFlags::empty(), Some(size.as_str())).unwrap();
+        let size = CString::new(format!("size={size}")).unwrap();
+        mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), size.as_c_str()).unwrap();
         Self(dir)
     }
 
@@ -138,7 +138,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let _ = umount2(self.0.path(), MntFlags::MNT_DETACH);
+        let _ = unmount(self.0.path(), UnmountFlags::DETACH);
     }
 }
 

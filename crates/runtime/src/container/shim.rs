@@ -8,8 +8,7 @@
 use std::fs;
 use std::path::Path;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Command line options of a shim; each is followed by its value.
 #[derive(Clone, Debug)]
@@ -30,7 +29,9 @@ impl Shim {
             if let Some(pid) = pid.filter(|_| self.is(&line)) {
                 tracing::info!(id = self.id, pid, "stopping an unusable shim");
                 // An error means that the shim has ended in the meantime.
-                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+                if let Some(pid) = Pid::from_raw(pid) {
+                    let _ = kill_process(pid, Signal::KILL);
+                }
             }
         }
     }

@@ -106,6 +106,8 @@ fn contents(found: &OwnedFd) -> std::io::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::{CWD, Mode, mkfifoat};
+
     use super::*;
 
     const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34::/srv:/bin/false\n";
@@ -159,7 +161,7 @@ mod tests {
             std::fs::write(bottom.join(name), "below").unwrap();
         }
         std::fs::write(top.join("etc/both"), "above").unwrap();
-        nix::unistd::mkfifo(&top.join("etc/pipe"), nix::sys::stat::Mode::S_IRUSR).unwrap();
+        mkfifoat(CWD, top.join("etc/pipe"), Mode::RUSR).unwrap();
         for (link, target) in [
             ("nix/store", "../store"),
             ("etc/absolute", "/nix/store/passwd"),

@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use containerd_client::types::v1::Status as TaskStatus;
 use futures::future::BoxFuture;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
+use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use serde::{Deserialize, Serialize};
 use swarm_disk::{AtomicWrite, Durability};
 use tokio::sync::OwnedMutexGuard;
@@ -411,11 +411,11 @@ fn bind_new_namespace(path: &Path) -> io::Result<()> {
 }
 
 fn bind(namespace: &Path, path: &Path) -> io::Result<()> {
-    Ok(mount(Some(namespace), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(mount_bind(namespace, path)?)
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    while umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+    while unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::Mode;
+use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use tokio::net::unix::pipe::{OpenOptions, Receiver, Sender};
 
 use super::{ExecConfig, Stdin, Terminal};
@@ -18,7 +18,7 @@ use super::{ExecConfig, Stdin, Terminal};
 pub(super) fn hold(dir: &Path) -> Vec<File> {
     let fifos = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut both = File::options();
-    both.read(true).write(true).custom_flags(nix::fcntl::OFlag::O_NONBLOCK.bits());
+    both.read(true).write(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed());
     fifos.filter_map(|fifo| both.open(fifo.path()).ok()).collect()
 }
 
@@ -37,7 +37,7 @@ impl Fifos {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let make = |name| {
             let path = dir.join(name);
-            nix::unistd::mkfifo(&path, Mode::S_IRUSR | Mode::S_IWUSR)?;
+            mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
             io::Result::Ok(path)
         };
         let read = |name| OpenOptions::new().open_receiver(make(name)?);

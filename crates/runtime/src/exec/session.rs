@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Maximum number of rounds. New processes may appear while the others are killed.
 const ROUNDS: usize = 10;
@@ -20,7 +19,9 @@ pub(super) fn end(leader: u32, cgroup: &str) {
             return;
         }
         for member in members {
-            let _ = kill(Pid::from_raw(member), Signal::SIGKILL);
+            if let Some(pid) = Pid::from_raw(member) {
+                let _ = kill_process(pid, Signal::KILL);
+            }
         }
     }
 }
@@ -47,7 +48,7 @@ fn session(stat: &str) -> Option<u32> {
 fn ignores_hangup(status: &str) -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    ignored & (1 << (Signal::SIGHUP as u64 - 1)) != 0
+    ignored & (1 << (Signal::HUP.as_raw() - 1)) != 0
 }
 
 #[cfg(test)]

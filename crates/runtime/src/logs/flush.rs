@@ -10,8 +10,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::fcntl::OFlag;
-use nix::sys::stat::Mode;
+use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+use rustix::io::Errno;
 use swarm_log_writer::dir;
 
 /// Polling interval.
@@ -30,8 +30,8 @@ pub(crate) enum Writer {
 
 /// Makes the FIFO.
 pub(crate) fn make(dir: &Path) -> io::Result<()> {
-    match nix::unistd::mkfifo(&dir::flush_fifo(dir), Mode::S_IRUSR | Mode::S_IWUSR) {
-        Err(errno) if errno != nix::errno::Errno::EEXIST => Err(errno.into()),
+    match mkfifoat(CWD, dir::flush_fifo(dir), Mode::RUSR | Mode::WUSR) {
+        Err(errno) if errno != Errno::EXIST => Err(errno.into()),
         _ => Ok(()),
     }
 }
@@ -67,7 +67,7 @@ pub(crate) fn runs(dir: &Path) -> Writer {
 
 /// Opens only while there is a reader.
 fn open(dir: &Path) -> Option<File> {
-    let nonblock = OFlag::O_NONBLOCK.bits();
+    let nonblock = OFlags::NONBLOCK.bits().cast_signed();
     File::options().write(true).custom_flags(nonblock).open(dir::flush_fifo(dir)).ok()
 }
 

@@ -20,7 +20,7 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nix::unistd::{Group, chown};
+use nix::unistd::Group;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -258,7 +258,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     listener.set_nonblocking(true)?;
     fs::set_permissions(path, Permissions::from_mode(MODE))?;
     match Group::from_name(GROUP) {
-        Ok(Some(group)) => chown(path, None, Some(group.gid))?,
+        Ok(Some(group)) => std::os::unix::fs::chown(path, None, Some(group.gid.as_raw()))?,
         // glibc returns ENOENT on a host without `/etc/group`.
         Ok(None) | Err(nix::Error::ENOENT) => {}
         Err(error) => return Err(error.into()),

@@ -1,12 +1,13 @@
 //! Parses a volume's options as Docker's `local` driver does.
 
 use std::collections::BTreeMap;
+use std::ffi::CString;
 use std::fs::read_to_string;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
-use nix::mount::{MntFlags, MsFlags, mount as mount_at, umount2};
+use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount_change, mount_remount};
 use swarm_disk::mountinfo;
 
 /// File system to mount.
@@ -14,8 +15,8 @@ use swarm_disk::mountinfo;
 pub(crate) struct MountSpec {
     kind: String,
     device: String,
-    flags: MsFlags,
-    propagation: MsFlags,
+    flags: MountFlags,
+    propagation: MountPropagationFlags,
     /// Options that are passed to the file system.
     data: String,
 }
@@ -49,8 +50,8 @@ pub(crate) fn mount_spec(options: &BTreeMap<String, String>) -> Result<Option<Mo
     let mut mount_spec = MountSpec {
         kind,
         device,
-        flags: MsFlags::empty(),
-        propagation: MsFlags::empty(),
+        flags: MountFlags::empty(),
+        propagation: MountPropagationFlags::empty(),
         data: String::new(),
     };
     let words = options.get("o").map(String::as_str).unwrap_or_default();
@@ -63,7 +64,7 @@ pub(crate) fn mount_spec(options: &BTreeMap<String, String>) -> Result<Option<Mo
 /// Whether the volume is a directory that its user prepared.
 pub(crate) fn is_bind(options: &BTreeMap<String, String>) -> bool {
     let mount_spec = mount_spec(options).ok().flatten();
-    mount_spec.is_some_and(|mount_spec| mount_spec.flags.contains(MsFlags::MS_BIND))
+    mount_spec.is_some_and(|mount_spec| mount_spec.flags.contains(MountFlags::BIND))
 }
 
 impl MountSpec {
@@ -86,41 +87,41 @@ enum Set {
     Off,
 }
 
-const FLAGS: [(&str, MsFlags, Set); 23] = [
-    ("async", MsFlags::MS_SYNCHRONOUS, Set::Off),
-    ("atime", MsFlags::MS_NOATIME, Set::Off),
-    ("bind", MsFlags::MS_BIND, Set::On),
-    ("dev", MsFlags::MS_NODEV, Set::Off),
-    ("diratime", MsFlags::MS_NODIRATIME, Set::Off),
-    ("dirsync", MsFlags::MS_DIRSYNC, Set::On),
-    ("exec", MsFlags::MS_NOEXEC, Set::Off),
-    ("mand", MsFlags::MS_MANDLOCK, Set::On),
-    ("noatime", MsFlags::MS_NOATIME, Set::On),
-    ("nodev", MsFlags::MS_NODEV, Set::On),
-    ("nodiratime", MsFlags::MS_NODIRATIME, Set::On),
-    ("noexec", MsFlags::MS_NOEXEC, Set::On),
-    ("nomand", MsFlags::MS_MANDLOCK, Set::Off),
-    ("norelatime", MsFlags::MS_RELATIME, Set::Off),
-    ("nostrictatime", MsFlags::MS_STRICTATIME, Set::Off),
-    ("nosuid", MsFlags::MS_NOSUID, Set::On),
-    ("rbind", MsFlags::MS_BIND.union(MsFlags::MS_REC), Set::On),
-    ("relatime", MsFlags::MS_RELATIME, Set::On),
-    ("ro", MsFlags::MS_RDONLY, Set::On),
-    ("rw", MsFlags::MS_RDONLY, Set::Off),
-    ("strictatime", MsFlags::MS_STRICTATIME, Set::On),
-    ("suid", MsFlags::MS_NOSUID, Set::Off),
-    ("sync", MsFlags::MS_SYNCHRONOUS, Set::On),
+const FLAGS: [(&str, MountFlags, Set); 23] = [
+    ("async", MountFlags::SYNCHRONOUS, Set::Off),
+    ("atime", MountFlags::NOATIME, Set::Off),
+    ("bind", MountFlags::BIND, Set::On),
+    ("dev", MountFlags::NODEV, Set::Off),
+    ("diratime", MountFlags::NODIRATIME, Set::Off),
+    ("dirsync", MountFlags::DIRSYNC, Set::On),
+    ("exec", MountFlags::NOEXEC, Set::Off),
+    ("mand", MountFlags::PERMIT_MANDATORY_FILE_LOCKING, Set::On),
+    ("noatime", MountFlags::NOATIME, Set::On),
+    ("nodev", MountFlags::NODEV, Set::On),
+    ("nodiratime", MountFlags::NODIRATIME, Set::On),
+    ("noexec", MountFlags::NOEXEC, Set::On),
+    ("nomand", MountFlags::PERMIT_MANDATORY_FILE_LOCKING, Set::Off),
+    ("norelatime", MountFlags::RELATIME, Set::Off),
+    ("nostrictatime", MountFlags::STRICTATIME, Set::Off),
+    ("nosuid", MountFlags::NOSUID, Set::On),
+    ("rbind", MountFlags::BIND.union(MountFlags::REC), Set::On),
+    ("relatime", MountFlags::RELATIME, Set::On),
+    ("ro", MountFlags::RDONLY, Set::On),
+    ("rw", MountFlags::RDONLY, Set::Off),
+    ("strictatime", MountFlags::STRICTATIME, Set::On),
+    ("suid", MountFlags::NOSUID, Set::Off),
+    ("sync", MountFlags::SYNCHRONOUS, Set::On),
 ];
 
-const PROPAGATION: [(&str, MsFlags); 8] = [
-    ("private", MsFlags::MS_PRIVATE),
-    ("rprivate", MsFlags::MS_PRIVATE.union(MsFlags::MS_REC)),
-    ("rshared", MsFlags::MS_SHARED.union(MsFlags::MS_REC)),
-    ("rslave", MsFlags::MS_SLAVE.union(MsFlags::MS_REC)),
-    ("runbindable", MsFlags::MS_UNBINDABLE.union(MsFlags::MS_REC)),
-    ("shared", MsFlags::MS_SHARED),
-    ("slave", MsFlags::MS_SLAVE),
-    ("unbindable", MsFlags::MS_UNBINDABLE),
+const PROPAGATION: [(&str, MountPropagationFlags); 8] = [
+    ("private", MountPropagationFlags::PRIVATE),
+    ("rprivate", MountPropagationFlags::PRIVATE.union(MountPropagationFlags::REC)),
+    ("rshared", MountPropagationFlags::SHARED.union(MountPropagationFlags::REC)),
+    ("rslave", MountPropagationFlags::DOWNSTREAM.union(MountPropagationFlags::REC)),
+    ("runbindable", MountPropagationFlags::UNBINDABLE.union(MountPropagationFlags::REC)),
+    ("shared", MountPropagationFlags::SHARED),
+    ("slave", MountPropagationFlags::DOWNSTREAM),
+    ("unbindable", MountPropagationFlags::UNBINDABLE),
 ];
 
 /// Mounts it unless something is mounted there already.
@@ -130,28 +131,27 @@ pub(crate) fn mount(mount_spec: &MountSpec, place: &Path) -> io::Result<()> {
     }
     let data = addressed(mount_spec)?;
     let MountSpec { kind, device, flags, propagation, .. } = mount_spec;
-    mount_at(Some(device.as_str()), place, Some(kind.as_str()), *flags, Some(data.as_str()))?;
-    let plain = MsFlags::MS_BIND | MsFlags::MS_REC;
+    rustix::mount::mount(device, place, kind, *flags, CString::new(data)?.as_c_str())?;
+    let plain = MountFlags::BIND | MountFlags::REC;
     let rest = || -> io::Result<()> {
         // A bind mount needs a remount to apply its other flags.
-        if flags.contains(MsFlags::MS_BIND) && !plain.contains(*flags) {
-            let again = *flags | MsFlags::MS_REMOUNT;
-            mount_at(None::<&str>, place, None::<&str>, again, None::<&str>)?;
+        if flags.contains(MountFlags::BIND) && !plain.contains(*flags) {
+            mount_remount(place, *flags, "")?;
         }
         if !propagation.is_empty() {
-            mount_at(None::<&str>, place, None::<&str>, *propagation, None::<&str>)?;
+            mount_change(place, *propagation)?;
         }
         Ok(())
     };
     rest().inspect_err(|_| {
-        let _ = umount2(place, MntFlags::MNT_DETACH);
+        let _ = rustix::mount::unmount(place, UnmountFlags::DETACH);
     })
 }
 
 /// Unmounts everything at a path, including stacked mounts.
 pub(crate) fn unmount(place: &Path) -> io::Result<()> {
     while is_mounted(place)? {
-        umount2(place, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
+        rustix::mount::unmount(place, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
     Ok(())
 }
@@ -191,11 +191,11 @@ mod tests {
         assert_eq!(read(&[]), Ok(None));
         let o = "rw,nosuid,noexec,exec,size=1m,rshared,uid=7,defaults";
         let found = read(&[("type", "tmpfs"), ("device", "tmpfs"), ("o", o)]).unwrap().unwrap();
-        assert_eq!(found.flags, MsFlags::MS_NOSUID);
-        assert_eq!(found.propagation, MsFlags::MS_SHARED | MsFlags::MS_REC);
+        assert_eq!(found.flags, MountFlags::NOSUID);
+        assert_eq!(found.propagation, MountPropagationFlags::SHARED | MountPropagationFlags::REC);
         assert_eq!(found.data, "size=1m,uid=7");
         let bind = read(&[("type", "none"), ("device", "/srv"), ("o", "rbind,ro")]).unwrap();
-        assert_eq!(bind.unwrap().flags, MsFlags::MS_BIND | MsFlags::MS_REC | MsFlags::MS_RDONLY);
+        assert_eq!(bind.unwrap().flags, MountFlags::BIND | MountFlags::REC | MountFlags::RDONLY);
     }
 
     #[test]

@@ -9,8 +9,8 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use nix::mount::{MsFlags, mount};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, open};
+use rustix::mount::mount_bind_recursive;
 
 use super::options;
 
@@ -44,8 +44,7 @@ pub(crate) fn show(data: &Path, subpath: &str, place: &Path) -> io::Result<()> {
     } else {
         File::create(place)?;
     }
-    let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
-    Ok(mount(Some(opened.as_str()), place, None::<&str>, flags, None::<&str>)?)
+    Ok(mount_bind_recursive(opened, place)?)
 }
 
 /// Opens `subpath` without following a link out of `data`.

@@ -1,9 +1,10 @@
 //! Images that do not fit on the disk.
 
+use std::ffi::CString;
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use nix::mount::MsFlags;
+use rustix::mount::{MountFlags, mount, mount_remount};
 use serde_json::{Value, json};
 use swarm_runtime::{Auth, Options, Runtime};
 use testbed::Format;
@@ -61,13 +62,12 @@ async fn registry_with(layer: Vec<u8>, diff_id: &str) -> Mock {
     Mock::good(content).await
 }
 
-/// Mounts a file system in memory for containerd's layers. `flags` are additional mount flags.
-fn give_disk(world: &World, flags: MsFlags, size: &str) -> PathBuf {
+/// Mounts a file system in memory for containerd's layers.
+fn give_disk(world: &World, size: &str) -> PathBuf {
     let socket = world.tenant.containerd().socket();
     let dir = socket.with_file_name("root/io.containerd.snapshotter.v1.overlayfs");
-    let kind = Some("tmpfs");
-    let options = format!("size={size}");
-    nix::mount::mount(kind, &dir, kind, flags, Some(options.as_str())).unwrap();
+    let options = CString::new(format!("size={size}")).unwrap();
+    mount("tmpfs", &dir, "tmpfs", MountFlags::empty(), options.as_c_str()).unwrap();
     std::fs::create_dir_all(dir.join("snapshots")).unwrap();
     dir
 }
@@ -76,7 +76,7 @@ fn give_disk(world: &World, flags: MsFlags, size: &str) -> PathBuf {
 #[ignore = "needs root"]
 async fn a_layer_that_would_fill_the_disk_is_refused_while_it_is_unpacked() {
     let world = World::alone().await;
-    let disk = give_disk(&world, MsFlags::empty(), "96m");
+    let disk = give_disk(&world, "96m");
     let options = Options { disk_reserve: 64 << 20, ..world.options.clone() };
     let runtime = Runtime::connect(options).await.unwrap();
     let (layer, diff_id) = bomb(128 << 20);
@@ -95,6 +95,6 @@ async fn a_layer_that_would_fill_the_disk_is_refused_while_it_is_unpacked() {
     let again = runtime.pull(&mock.name(), &auth, |_| {}).await.unwrap_err().to_string();
     assert_eq!((again, mock.asked_for(&blob).len()), (refused, 1));
     // A larger disk is noticed at once.
-    give_disk(&world, MsFlags::MS_REMOUNT, "512m");
+    mount_remount(&disk, MountFlags::empty(), "size=512m").unwrap();
     runtime.pull(&mock.name(), &auth, |_| {}).await.unwrap();
 }

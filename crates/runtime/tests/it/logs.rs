@@ -4,8 +4,9 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::process::{Pid, Signal, kill_process};
 use swarm_runtime::{
     ContainerConfig, Error, Follow, Log, LogLine, LogQuery, LogReader, LogStream, Runtime, Status,
     Streams,
@@ -148,8 +149,8 @@ async fn no_line_is_lost_over_restarts_of_containerd() {
     let mut reader = world.runtime.logs("steady", &FOLLOW).await.unwrap();
     let before = writer(&world.output_path("steady")).unwrap();
     // Neither is it stopped by what stops services.
-    for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
-        kill(Pid::from_raw(before), signal).unwrap();
+    for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
+        kill_process(Pid::from_raw(before).unwrap(), signal).unwrap();
     }
 
     let mut lines = next(&mut reader).await;
@@ -157,7 +158,7 @@ async fn no_line_is_lost_over_restarts_of_containerd() {
         world.tenant.containerd_mut().restart();
         lines.extend(next(&mut reader).await);
     }
-    kill(Pid::from_raw(i32::try_from(pid).unwrap()), Signal::SIGUSR1).unwrap();
+    kill_process(Pid::from_raw(i32::try_from(pid).unwrap()).unwrap(), Signal::USR1).unwrap();
     while !lines.last().is_some_and(|line| line.data.starts_with(b"end")) {
         lines.extend(next(&mut reader).await);
     }
@@ -184,8 +185,8 @@ async fn a_container_whose_writer_is_killed_fails_to_write_and_does_not_hang() {
     world.runtime.start("broken").await.unwrap();
     world.output_with("broken", "line").await;
 
-    let writer = Pid::from_raw(writer(&world.output_path("broken")).unwrap());
-    kill(writer, Signal::SIGKILL).unwrap();
+    let writer = Pid::from_raw(writer(&world.output_path("broken")).unwrap()).unwrap();
+    kill_process(writer, Signal::KILL).unwrap();
 
     let exit = timeout(TIMEOUT, world.runtime.wait("broken")).await.expect("it hangs");
     assert_eq!(exit.unwrap().code, 7);
@@ -199,7 +200,7 @@ fn writer_stops_only_on_signal_from_its_shim() {
     let dir = tempfile::tempdir().unwrap();
     let pipe = |name: &str| {
         let path = dir.path().join(name);
-        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        mkfifoat(CWD, &path, Mode::RWXU).unwrap();
         fs::File::options().read(true).write(true).open(path).unwrap()
     };
     let mut held = pipe("out");
@@ -223,7 +224,7 @@ fn writer_stops_only_on_signal_from_its_shim() {
     held.write_all(b"second\n").unwrap();
     WAIT.until("the writer writes on", || retained().contains("second"));
     held.write_all(b"rest").unwrap();
-    kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
     WAIT.until("the writer ends", || child.try_wait().unwrap().is_some());
 
     assert!(retained().contains("rest"), "{}", retained());
@@ -267,9 +268,7 @@ impl Small {
     async fn new(world: &World) -> Self {
         let dir = world.dir().join("small");
         fs::create_dir(&dir).unwrap();
-        let none = None::<&str>;
-        nix::mount::mount(none, &dir, Some("tmpfs"), nix::mount::MsFlags::empty(), Some("size=1m"))
-            .unwrap();
+        mount("none", &dir, "tmpfs", MountFlags::empty(), c"size=1m").unwrap();
         let options = swarm_runtime::Options {
             log_dir: dir.clone(),
             disk_reserve: 0,
@@ -281,7 +280,7 @@ impl Small {
 
 impl Drop for Small {
     fn drop(&mut self) {
-        let _ = nix::mount::umount2(&self.dir, nix::mount::MntFlags::MNT_DETACH);
+        let _ = unmount(&self.dir, UnmountFlags::DETACH);
     }
 }
 

@@ -3,6 +3,9 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_change, unmount,
+};
 use swarm_runtime::{
     BindOptions, ContainerConfig, Error, File, Mount, Network, Privileges, Propagation, Resources,
     Runtime, TmpfsOptions, Ulimit,
@@ -351,23 +354,9 @@ async fn mounts_travel_where_they_are_let() {
     let source = world.dir().join("travel");
     std::fs::create_dir(&source).unwrap();
     let shared = |path: &Path| {
-        nix::mount::mount(
-            None::<&str>,
-            path,
-            None::<&str>,
-            nix::mount::MsFlags::MS_SHARED,
-            None::<&str>,
-        )
-        .unwrap();
+        mount_change(path, MountPropagationFlags::SHARED).unwrap();
     };
-    nix::mount::mount(
-        Some("tmpfs"),
-        &source,
-        Some("tmpfs"),
-        nix::mount::MsFlags::empty(),
-        None::<&str>,
-    )
-    .unwrap();
+    mount("tmpfs", &source, "tmpfs", MountFlags::empty(), None).unwrap();
     shared(&source);
     std::fs::create_dir(source.join("later")).unwrap();
     let config = ContainerConfig {
@@ -381,14 +370,7 @@ async fn mounts_travel_where_they_are_let() {
     world.runtime.start("travels").await.unwrap();
     world.output_with("travels", "ready").await;
 
-    nix::mount::mount(
-        Some("tmpfs"),
-        &source.join("later"),
-        Some("tmpfs"),
-        nix::mount::MsFlags::empty(),
-        None::<&str>,
-    )
-    .unwrap();
+    mount("tmpfs", source.join("later"), "tmpfs", MountFlags::empty(), None).unwrap();
     std::fs::write(source.join("later/x"), "").unwrap();
 
     world.output_with("travels", "seen").await;
@@ -405,8 +387,7 @@ impl Netns {
         let made = std::thread::spawn(move || {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
             let own = Path::new("/proc/thread-self/ns/net");
-            let flags = nix::mount::MsFlags::MS_BIND;
-            nix::mount::mount(Some(own), &place, None::<&str>, flags, None::<&str>).unwrap();
+            mount_bind(own, &place).unwrap();
         });
         made.join().unwrap();
         Self(file)
@@ -415,6 +396,6 @@ impl Netns {
 
 impl Drop for Netns {
     fn drop(&mut self) {
-        let _ = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH);
+        let _ = unmount(&self.0, UnmountFlags::DETACH);
     }
 }

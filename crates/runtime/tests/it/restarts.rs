@@ -8,8 +8,7 @@ use containerd_client::services::v1::snapshots::snapshots_client::SnapshotsClien
 use containerd_client::services::v1::tasks_client::TasksClient;
 use containerd_client::with_namespace;
 use hyper_util::rt::TokioIo;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::process::{Pid, Signal, kill_process};
 use swarm_runtime::{Error, Status};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
@@ -111,7 +110,7 @@ async fn leftovers_of_interrupted_start_are_not_reused() {
     world.shell("half", "echo heard; exec sleep 600").await;
     let dir = world.output_path("half");
     create_task(&world, "half").await;
-    kill(Pid::from_raw(writer(&dir).unwrap()), Signal::SIGKILL).unwrap();
+    kill_process(Pid::from_raw(writer(&dir).unwrap()).unwrap(), Signal::KILL).unwrap();
 
     let pid = world.runtime.start("half").await.unwrap();
 
@@ -186,8 +185,8 @@ async fn a_wait_outlives_an_orderly_stop_of_containerd() {
     let wait = tokio::spawn(async move { runtime.wait("lives").await });
     assert_eq!(world.status("lives").await, Some(Status::Running { pid }));
 
-    let daemon = Pid::from_raw(i32::try_from(world.tenant.containerd().pid()).unwrap());
-    kill(daemon, Signal::SIGTERM).unwrap();
+    let daemon = Pid::from_raw(i32::try_from(world.tenant.containerd().pid()).unwrap()).unwrap();
+    kill_process(daemon, Signal::TERM).unwrap();
     let waited = timeout(TIMEOUT, wait).await.expect("the wait hangs").unwrap();
     world.tenant.containerd_mut().restart();
 
@@ -204,9 +203,9 @@ async fn a_shim_that_does_not_answer_is_not_taken_for_a_start() {
     let pid = world.runtime.start("stuck").await.unwrap();
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let parent = stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap();
-    let shim = Pid::from_raw(parent.parse().unwrap());
+    let shim = Pid::from_raw(parent.parse().unwrap()).unwrap();
 
-    kill(shim, Signal::SIGSTOP).unwrap();
+    kill_process(shim, Signal::STOP).unwrap();
     // The signal stops one thread first. On a busy machine, another can still answer.
     WAIT.eventually("all threads of the shim are stopped", || {
         std::fs::read_dir(format!("/proc/{shim}/task")).unwrap().all(|thread| {
@@ -216,7 +215,7 @@ async fn a_shim_that_does_not_answer_is_not_taken_for_a_start() {
     })
     .await;
     let started = world.runtime.start("stuck").await;
-    kill(shim, Signal::SIGCONT).unwrap();
+    kill_process(shim, Signal::CONT).unwrap();
 
     assert!(matches!(started, Err(Error::Unavailable { .. })), "{started:?}");
     assert_eq!(world.runtime.start("stuck").await.unwrap(), pid);

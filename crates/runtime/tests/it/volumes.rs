@@ -5,7 +5,7 @@ use std::fs::{File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::Mode;
+use rustix::fs::{CWD, Mode, mkfifoat};
 use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume};
 use testbed::{Config, Format, Layers, busybox};
 use tokio::time::timeout;
@@ -296,7 +296,7 @@ async fn a_volume_that_hangs_holds_up_no_other() {
     let made = world.runtime.create_volume(&wanted).await.unwrap();
     // The copy writes this marker first.
     let mark = made.mountpoint.with_file_name("filling");
-    nix::unistd::mkfifo(&mark, Mode::S_IRWXU).unwrap();
+    mkfifoat(CWD, &mark, Mode::RWXU).unwrap();
     let server = Unread(mark);
     let mounts = vec![volume("hangs", "/bin")];
     let runtime = world.runtime.clone();

@@ -5,10 +5,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use nix::libc;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sys::stat::{Mode, SFlag, mknod};
-use nix::unistd::{chdir, pivot_root};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::io::Errno;
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
+    mount_remount, unmount,
+};
+use rustix::process::{chdir, pivot_root};
 
 /// Where the root is assembled. Every host has this folder, and no source of a mount is below it.
 const STAGE: &str = "/sys";
@@ -16,7 +19,6 @@ const STAGE: &str = "/sys";
 const SYSTEM: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache"];
 /// The program may create devices and setuid files, but they must have no effect.
 const INERT: u64 = libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOSUID;
-const NONE: Option<&str> = None;
 
 /// What the program sees at a path.
 #[derive(Debug)]
@@ -33,7 +35,7 @@ pub(super) enum Mount {
 /// thread must have a mount namespace of its own.
 pub(super) fn assemble(mounts: &[(PathBuf, Mount)]) -> io::Result<()> {
     // No mount may reach the host. The host's mounts still arrive, in case a source is automounted.
-    mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE)?;
+    mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM)?;
     let stage = Path::new(STAGE);
     tmpfs(stage)?;
     fs::create_dir(stage.join("proc"))?;
@@ -44,22 +46,22 @@ pub(super) fn assemble(mounts: &[(PathBuf, Mount)]) -> io::Result<()> {
         add(target, mount)?;
     }
     chdir(stage)?;
-    let read_only = MsFlags::MS_RDONLY | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-    Ok(mount(NONE, ".", NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | read_only, NONE)?)
+    let read_only = MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID;
+    Ok(mount_remount(".", MountFlags::BIND | read_only, "")?)
 }
 
 /// Mounts the `/proc` of the caller's pid namespace in the assembled root. Does not allocate.
 pub(super) fn mount_proc() -> io::Result<()> {
     // Root needs no capability to write to `/proc/sys`.
-    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC;
-    Ok(mount(Some(c"proc"), c"proc", Some(c"proc"), flags, NONE)?)
+    let flags = MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC;
+    Ok(mount(c"proc", c"proc", c"proc", flags, None)?)
 }
 
 /// Replaces the host's root by the assembled one, for the whole namespace. Does not allocate.
 pub(super) fn enter() -> io::Result<()> {
     // This stacks the old root on top of the new one: see pivot_root(2).
     pivot_root(c".", c".")?;
-    umount2(c".", MntFlags::MNT_DETACH)?;
+    unmount(c".", UnmountFlags::DETACH)?;
     Ok(chdir(c"/")?)
 }
 
@@ -75,8 +77,8 @@ fn add(target: &Path, mount: &Mount) -> io::Result<()> {
 }
 
 fn tmpfs(point: &Path) -> io::Result<()> {
-    let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-    Ok(mount(Some("tmpfs"), point, Some("tmpfs"), flags, Some("mode=755"))?)
+    let flags = MountFlags::NODEV | MountFlags::NOSUID;
+    Ok(mount("tmpfs", point, "tmpfs", flags, c"mode=755")?)
 }
 
 fn bind(source: &Path, point: &Path, attributes: u64) -> io::Result<()> {
@@ -86,11 +88,11 @@ fn bind(source: &Path, point: &Path, attributes: u64) -> io::Result<()> {
         point.parent().map_or(Ok(()), fs::create_dir_all)?;
         // Not `open`: a fork on another thread could inherit the descriptor, and the root could not
         // become read-only while it is open.
-        mknod(point, SFlag::S_IFREG, Mode::S_IRUSR, 0)?;
+        mknodat(CWD, point, FileType::RegularFile, Mode::RUSR, 0)?;
     }
-    mount(Some(source), point, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
+    mount_bind_recursive(source, point)?;
     // A mount that the host adds later would lack the attributes.
-    mount(NONE, point, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
+    mount_change(point, MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)?;
     restrict(point, attributes)
 }
 
@@ -109,8 +111,12 @@ fn restrict(point: &Path, attr_set: u64) -> io::Result<()> {
             size_of_val(&change),
         )
     };
-    match nix::Error::result(result) {
-        Err(nix::Error::ENOSYS) => Err(io::Error::other("the sandbox needs Linux 5.12 or later")),
-        result => Ok(result.map(drop)?),
+    if result == 0 {
+        return Ok(());
     }
+    let error = io::Error::last_os_error();
+    if Errno::from_io_error(&error) == Some(Errno::NOSYS) {
+        return Err(io::Error::other("the sandbox needs Linux 5.12 or later"));
+    }
+    Err(error)
 }

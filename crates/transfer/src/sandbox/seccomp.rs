@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use nix::libc;
 use rustix::ioctl::Opcode;
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition,

@@ -7,7 +7,6 @@ use std::io::{self, Write};
 use std::process::Stdio;
 use std::sync::Weak;
 
-use nix::libc;
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -92,7 +91,10 @@ fn enter_namespaces(sandbox: &Sandbox) -> io::Result<()> {
         | CloneFlags::CLONE_NEWUTS;
     flags.set(CloneFlags::CLONE_NEWNET, !sandbox.has_network);
     unshare(flags)?;
-    Ok(sandbox.hostname.as_ref().map_or(Ok(()), nix::unistd::sethostname)?)
+    if let Some(name) = &sandbox.hostname {
+        rustix::system::sethostname(name.as_bytes())?;
+    }
+    Ok(())
 }
 
 /// Runs between `fork` and `exec`.
@@ -128,7 +130,7 @@ fn close_inherited_descriptors() -> io::Result<()> {
     // SAFETY: the call takes no pointer, and closes nothing before `exec`.
     let result =
         unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
-    Ok(nix::Error::result(result).map(drop)?)
+    if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 fn keep_capabilities(wanted: CapabilitySet) -> io::Result<()> {

@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::time::{Duration, Instant};
 
-use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
@@ -71,12 +71,11 @@ fn mount_below_a_folder_is_read_only_too_and_no_mount_reaches_the_host() {
     let dir = tempfile::tempdir().unwrap();
     let below = dir.path().join("with space");
     fs::create_dir(&below).unwrap();
-    let none = None::<&str>;
     let test = || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
-        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
-        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SHARED, none).unwrap();
-        mount(Some("tmpfs"), &below, Some("tmpfs"), MsFlags::empty(), none).unwrap();
+        mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE).unwrap();
+        mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::SHARED).unwrap();
+        mount("tmpfs", &below, "tmpfs", MountFlags::empty(), None).unwrap();
         fs::write(below.join("file"), "old\n").unwrap();
         let mounts = || fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
         let before = mounts();
@@ -287,7 +286,7 @@ async fn private_file_of_another_owner_is_readable() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn admin_capability_serves_only_the_given_ioctls() {
-    use nix::libc::*;
+    use libc::*;
     const GET_FLAGS: Opcode = 0x8008_9419;
     const DESTROY_BY_ID: Opcode = 0x5000_943f;
     let calls = [

@@ -7,9 +7,11 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use node_test::{Netns, until};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount,
+};
 use tempfile::TempDir;
 use testbed::Containerd;
 
@@ -140,16 +142,15 @@ fn link_programs(root: &Path, bin: &Path) -> io::Result<()> {
 
 /// Moves the calling thread into a new mount namespace, with a `/run` of its own.
 fn isolate_mounts(dir: &Path, programs: &Path, storage: Storage) -> io::Result<()> {
-    let propagate =
-        |how| mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | how, None::<&str>);
+    let propagate = |how| mount_change("/", MountPropagationFlags::REC | how);
     unshare(CloneFlags::CLONE_NEWNS)?;
-    propagate(MsFlags::MS_PRIVATE)?;
+    propagate(MountPropagationFlags::PRIVATE)?;
     // Copies of the mounts of other tests would keep their network namespaces and loop devices alive.
     let mounts = fs::read_to_string("/proc/thread-self/mounts")?;
     for point in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
         let of_tests = ["/var/tmp/", "/tmp/", "/var/lib/swarm", "/run/swarm", "/run/netns"];
         if of_tests.iter().any(|it| point.starts_with(it)) && !programs.starts_with(point) {
-            let _ = umount2(point, MntFlags::MNT_DETACH);
+            let _ = unmount(point, UnmountFlags::DETACH);
         }
     }
     let in_memory: &[&str] = match storage {
@@ -158,9 +159,9 @@ fn isolate_mounts(dir: &Path, programs: &Path, storage: Storage) -> io::Result<(
     };
     for point in in_memory.iter().map(|path| dir.join(path)) {
         fs::create_dir_all(&point)?;
-        mount(Some("tmpfs"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
+        mount("tmpfs", &point, "tmpfs", MountFlags::empty(), None)?;
     }
-    Ok(propagate(MsFlags::MS_SHARED)?)
+    Ok(propagate(MountPropagationFlags::SHARED)?)
 }
 
 fn spawn(dir: &Path, containerd: &Containerd) -> io::Result<Child> {

@@ -6,8 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::sys::statvfs::statvfs;
 use node_test::{Ran, until};
+use rustix::fs::statvfs;
 
 use crate::Cluster;
 
@@ -63,13 +63,13 @@ impl Disk {
     /// The bytes that its file system can hold.
     #[must_use]
     pub fn size(&self) -> u64 {
-        statvfs(&self.mount).map_or(0, |it| it.blocks() * it.fragment_size())
+        statvfs(&self.mount).map_or(0, |it| it.f_blocks * it.f_frsize)
     }
 
     /// The bytes that are free.
     #[must_use]
     pub fn free(&self) -> u64 {
-        statvfs(&self.mount).map_or(0, |it| it.blocks_free() * it.fragment_size())
+        statvfs(&self.mount).map_or(0, |it| it.f_bfree * it.f_frsize)
     }
 
     fn create(cluster: &Cluster, node: &str, kind: FileSystem, bytes: u64) -> Self {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use node_test::DEADLINE;
+use rustix::fs::statvfs;
 use testkit::Wait;
 
 use crate::{Cluster, Filler};
@@ -55,14 +56,14 @@ impl Pool {
     /// The size of the file system at the mount point.
     #[must_use]
     pub fn size(&self) -> u64 {
-        nix::sys::statvfs::statvfs(&self.root()).map_or(0, |it| it.blocks() * it.fragment_size())
+        statvfs(self.root()).map_or(0, |it| it.f_blocks * it.f_frsize)
     }
 
     /// The free bytes on the disk below it.
     #[must_use]
     pub fn disk_free(&self) -> u64 {
-        let space = nix::sys::statvfs::statvfs(&self.volume_dir);
-        space.map_or(0, |it| it.blocks_available() * it.fragment_size())
+        let space = statvfs(&self.volume_dir);
+        space.map_or(0, |it| it.f_bavail * it.f_frsize)
     }
 
     /// Whether a local volume is stored in the pool.

@@ -2,13 +2,15 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use nix::sched::{CloneFlags, setns, unshare};
+use nix::sched::{CloneFlags, unshare};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::Ran;
 
@@ -80,7 +82,7 @@ impl Netns {
     ///
     /// What the kernel says.
     pub fn enter(&self) -> io::Result<()> {
-        Ok(setns(&self.file, CloneFlags::CLONE_NEWNET)?)
+        Ok(move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network))?)
     }
 
     /// Runs `work` on a thread inside.
@@ -139,9 +141,9 @@ impl Default for Netns {
 }
 
 fn raise_loopback() -> io::Result<()> {
-    use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+    use rustix::net::{AddressFamily, SocketType, socket};
 
-    let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::empty(), None)?;
+    let socket = socket(AddressFamily::INET, SocketType::DGRAM, None)?;
     // SAFETY: an all-zero `ifreq` is valid, and the kernel reads no further than it goes.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (to, from) in request.ifr_name.iter_mut().zip(b"lo") {

@@ -10,9 +10,8 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::process::{Pid, Signal, kill_process};
 use swarm_pool::Pool;
 use tempfile::TempDir;
 use testbed::{Containerd, Format, Layers};
@@ -174,7 +173,7 @@ impl Node {
         self.kill_daemon();
         testbed::unmount_below(&self.dir().join("run"));
         for point in ["run", "c/state"].map(|path| self.dir().join(path)) {
-            mount(Some("tmpfs"), &point, Some("tmpfs"), MsFlags::empty(), Some("mode=755"))
+            mount("tmpfs", &point, "tmpfs", MountFlags::empty(), c"mode=755")
                 .unwrap_or_else(|why| panic!("mount {point:?}: {why}"));
         }
         self.restart_containerd();
@@ -433,8 +432,9 @@ impl Node {
     /// When it does not end in time.
     #[track_caller]
     pub fn stop_daemon(&self) -> ExitStatus {
-        let pid = i32::try_from(self.pid()).unwrap_or_default();
-        kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap_or_else(|why| panic!("stop: {why}"));
+        let pid = Pid::from_raw(self.pid().cast_signed());
+        let pid = pid.unwrap_or_else(|| panic!("stop: the daemon does not run"));
+        kill_process(pid, Signal::TERM).unwrap_or_else(|why| panic!("stop: {why}"));
         self.daemon_ended()
     }
 
@@ -544,7 +544,7 @@ impl Drop for Node {
         let _ = Pool::remove_trial(&state.join(".swarm-check"), None);
         let run = self.dir().join("run");
         testbed::unmount_below(&run);
-        let _ = umount2(&run, MntFlags::MNT_DETACH);
+        let _ = unmount(&run, UnmountFlags::DETACH);
     }
 }
 

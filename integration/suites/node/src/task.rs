@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// A row of `swarm ps`.
@@ -59,8 +60,8 @@ impl Process {
     /// When it is not there.
     #[track_caller]
     pub fn kill(self) {
-        let signal = nix::sys::signal::Signal::SIGKILL;
-        let sent = nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.0), signal);
+        let pid = Pid::from_raw(self.0).unwrap_or_else(|| panic!("kill: the task has no process"));
+        let sent = kill_process(pid, Signal::KILL);
         sent.unwrap_or_else(|why| panic!("kill {}: {why}", self.0));
     }
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::process::{Pid, Signal, kill_process};
 use testkit::Wait;
 
 const START: Duration = Duration::from_secs(120);
@@ -122,9 +122,13 @@ impl Containerd {
                 continue;
             }
             for child in children(pid) {
-                let _ = kill(Pid::from_raw(child), Signal::SIGKILL);
+                if let Some(pid) = Pid::from_raw(child) {
+                    let _ = kill_process(pid, Signal::KILL);
+                }
             }
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            if let Some(pid) = Pid::from_raw(pid) {
+                let _ = kill_process(pid, Signal::KILL);
+            }
         }
     }
 
@@ -136,8 +140,7 @@ impl Containerd {
 
     fn stop(&mut self) {
         self.end_shims(None);
-        let pid = i32::try_from(self.child.id()).map(Pid::from_raw);
-        let signalled = pid.is_ok_and(|pid| kill(pid, Signal::SIGTERM).is_ok());
+        let signalled = kill_process(Pid::from_child(&self.child), Signal::TERM).is_ok();
         let has_ended = || !matches!(self.child.try_wait(), Ok(None));
         if signalled && Wait::at_most(STOP).try_until("containerd ends", has_ended).is_ok() {
             return;
@@ -234,6 +237,6 @@ pub fn unmount_below(dir: &Path) {
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
     let below = |point: &&str| Path::new(point).starts_with(dir) && Path::new(point) != dir;
     for point in points.filter(below) {
-        let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
+        let _ = unmount(point, UnmountFlags::DETACH);
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tempfile::TempDir;
 
 use crate::Containerd;
@@ -125,9 +125,7 @@ impl Memory {
         let prefix = format!("tb{}-", std::process::id());
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir();
         let dir = dir.unwrap_or_else(|why| panic!("make a directory: {why}"));
-        let kind = Some("tmpfs");
-        let flags = MsFlags::empty();
-        let mounted = mount(kind, dir.path(), kind, flags, Some("mode=755"));
+        let mounted = mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), c"mode=755");
         mounted.unwrap_or_else(|why| panic!("mount a file system in memory: {why}"));
         Self(dir)
     }
@@ -136,6 +134,6 @@ impl Memory {
 impl Drop for Memory {
     fn drop(&mut self) {
         unmount_below(self.0.path());
-        let _ = umount2(self.0.path(), MntFlags::MNT_DETACH);
+        let _ = unmount(self.0.path(), UnmountFlags::DETACH);
     }
 }

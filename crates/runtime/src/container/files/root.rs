@@ -10,10 +10,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::mount::{MsFlags, mount};
 use oci_spec::runtime::Spec;
 use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, open, openat, readlink};
 use rustix::io::Errno;
+use rustix::mount::{MountFlags, mount_bind_recursive, mount_remount};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::timeout;
 
@@ -207,8 +207,7 @@ impl Bind {
             Ok(found) if found.is_dir() => top.directory(&self.target)?,
             Ok(_) => top.file(&self.target)?,
         };
-        let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
-        mount(Some(&self.source), proc(&target).as_str(), None::<&str>, flags, None::<&str>)?;
+        mount_bind_recursive(&self.source, proc(&target))?;
         if self.read_only {
             // Reopen the target: the first descriptor refers to the file that the mount now hides.
             forbid_writing(&top.open(&self.target, OFlags::PATH)?)?;
@@ -218,6 +217,5 @@ impl Bind {
 }
 
 fn forbid_writing(at: &OwnedFd) -> io::Result<()> {
-    let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
-    Ok(mount(None::<&str>, proc(at).as_str(), None::<&str>, flags, None::<&str>)?)
+    Ok(mount_remount(proc(at), MountFlags::BIND | MountFlags::RDONLY, "")?)
 }

@@ -40,7 +40,7 @@ impl HostFeatures {
     pub(in crate::container) fn read(propagates: bool) -> Self {
         let text = |path: &str| read_to_string(path).unwrap_or_default();
         let there = |path: &&str| Path::new(path).exists();
-        let name = nix::unistd::gethostname().unwrap_or_default();
+        let name = rustix::system::uname().nodename().to_owned();
         let opened = [
             ("net.ipv4.ping_group_range", "0 2147483647"),
             ("net.ipv4.ip_unprivileged_port_start", "0"),

@@ -3,6 +3,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, symlink
 use std::path::Path;
 
 use proptest::prelude::*;
+use rustix::fs::{CWD, mkfifoat};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::*;
@@ -35,8 +36,7 @@ fn everything_that_makes_a_file_is_copied() {
     fs::hard_link(from.join("sub/tool"), from.join("twin")).unwrap();
     symlink("/etc/shadow", from.join("link")).unwrap();
     fs::write(dir.path().join("outside"), "secret").unwrap();
-    nix::unistd::mkfifo(&from.join("pipe"), nix::sys::stat::Mode::from_bits_truncate(0o640))
-        .unwrap();
+    mkfifoat(CWD, from.join("pipe"), Mode::from_raw_mode(0o640)).unwrap();
     fsetxattr(handle(&from.join("sub")), c"user.note", b"hi", rustix::fs::XattrFlags::empty())
         .unwrap();
     chown(&from, Some(7), Some(8)).unwrap();
@@ -137,8 +137,7 @@ fn file_that_replaces_node_is_untouched() {
     let outside = dir.path().join("outside");
     fs::write(&outside, "x").unwrap();
     fs::set_permissions(&outside, fs::Permissions::from_mode(0o600)).unwrap();
-    nix::unistd::mkfifo(&from.join("pipe"), nix::sys::stat::Mode::from_bits_truncate(0o666))
-        .unwrap();
+    mkfifoat(CWD, from.join("pipe"), Mode::from_raw_mode(0o666)).unwrap();
     let pipe = statat(handle(&from), c"pipe", AtFlags::SYMLINK_NOFOLLOW).unwrap();
     symlink(&outside, to.join("pipe")).unwrap();
 

@@ -3,16 +3,17 @@
 //! Its stderr is a terminal. On a pipe it would print each state of a release that it happens to
 //! see, which depends on timing. On a terminal it redraws them, and only the last one remains.
 
-use std::ffi::CStr;
 use std::fs::{File, OpenOptions};
 use std::io::Read;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use regex::Regex;
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use rustix::pty::{ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::process::Command;
 use tokio::task::spawn_blocking;
@@ -58,15 +59,10 @@ pub(super) async fn run(line: &str, project: &Path, socket: &Path) -> Output {
 /// Returns both ends of a new pseudoterminal: the one to read, and the one for the child.
 fn open_terminal() -> (File, File) {
     let mut options = OpenOptions::new();
-    options.read(true).write(true).custom_flags(libc::O_NOCTTY);
+    options.read(true).write(true).custom_flags(OFlags::NOCTTY.bits().cast_signed());
     let screen = options.open("/dev/ptmx").unwrap();
-    let mut path = [0_u8; 64];
-    // SAFETY: the descriptor is open, and `ptsname_r` writes at most `path.len()` bytes.
-    unsafe {
-        assert_eq!(libc::unlockpt(screen.as_raw_fd()), 0);
-        assert_eq!(libc::ptsname_r(screen.as_raw_fd(), path.as_mut_ptr().cast(), path.len()), 0);
-    }
-    let path = CStr::from_bytes_until_nul(&path).unwrap().to_str().unwrap();
+    unlockpt(&screen).unwrap();
+    let path = ptsname(&screen, Vec::new()).unwrap().into_string().unwrap();
     let terminal = options.open(path).unwrap();
     tcsetwinsize(&terminal, SCREEN).unwrap();
     (screen, terminal)
@@ -77,7 +73,7 @@ fn read_screen(mut screen: File) -> String {
     let mut bytes = Vec::new();
     // Linux reports the end of a terminal's output as EIO.
     if let Err(error) = screen.read_to_end(&mut bytes) {
-        assert_eq!(error.raw_os_error(), Some(libc::EIO), "{error}");
+        assert_eq!(Errno::from_io_error(&error), Some(Errno::IO), "{error}");
     }
     let text = String::from_utf8(bytes).unwrap().replace("\r\n", "\n");
     // Cursor up by some lines, then erase everything below.

@@ -10,9 +10,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use netns_test::Cluster;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use node_test::{Ran, until};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::NamedTempFile;
 use testkit::Wait;
 
@@ -63,7 +62,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        let _ = killpg(Pid::from_raw(self.shell.id().cast_signed()), Signal::SIGKILL);
+        let _ = kill_process_group(Pid::from_child(&self.shell), Signal::KILL);
         let _ = self.shell.wait();
     }
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use docker_test::Docker;
-use nix::sys::statvfs::statvfs;
 use node_test::Node;
+use rustix::fs::statvfs;
 use testbed::Format;
 
 const MIB: u64 = 1 << 20;
@@ -37,7 +37,7 @@ impl Disk {
 
     fn free(&self) -> u64 {
         let found = statvfs(&self.top).unwrap();
-        found.blocks_available() * found.fragment_size()
+        found.f_bavail * found.f_frsize
     }
 
     /// Takes blocks until `left` bytes are free. With 0, also every block that a write can still get.

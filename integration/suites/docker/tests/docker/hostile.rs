@@ -5,9 +5,8 @@ use std::os::unix::fs::symlink;
 
 use docker_test::Docker;
 use mkimage::{Config, Image, Layers, Tree};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Node, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 #[test]
 #[ignore = "needs root"]
@@ -74,7 +73,9 @@ fn killed_log_writers_are_replaced(node: &Node, docker: &Docker) {
     for process in fs::read_dir("/proc").unwrap().flatten() {
         if fs::read_to_string(process.path().join("cmdline")).is_ok_and(|it| it.contains(&own)) {
             let pid = process.file_name().to_str().unwrap().parse().unwrap();
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            if let Some(pid) = Pid::from_raw(pid) {
+                let _ = kill_process(pid, Signal::KILL);
+            }
         }
     }
 

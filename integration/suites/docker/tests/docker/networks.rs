@@ -9,9 +9,9 @@ use std::fs;
 use std::path::Path;
 
 use docker_test::Docker;
-use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use node_test::{Netns, Node, Ran, until};
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
 
 /// Serves its host name on port 80.
 const SERVER: [&str; 6] = ["busybox:test", "httpd", "-f", "-h", "/etc", "-v"];
@@ -124,8 +124,8 @@ impl Host {
 /// Gives this thread, and the programs that it starts, mounts of their own.
 fn own_mounts() {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
-    for kind in [MsFlags::MS_PRIVATE, MsFlags::MS_SHARED] {
-        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | kind, None::<&str>).unwrap();
+    for kind in [MountPropagationFlags::PRIVATE, MountPropagationFlags::SHARED] {
+        mount_change("/", MountPropagationFlags::REC | kind).unwrap();
     }
 }
 
@@ -135,8 +135,8 @@ fn set_resolv(text: &str) {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, text).unwrap();
     // The kernel mounts nothing on a deleted file, such as that of the last call.
-    let _ = nix::mount::umount2(TARGET, nix::mount::MntFlags::MNT_DETACH);
-    mount(Some(file.path()), TARGET, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+    let _ = unmount(TARGET, UnmountFlags::DETACH);
+    mount_bind(file.path(), TARGET).unwrap();
 }
 
 /// `172.17.`, or `172.29.` on a machine with a Docker Engine.

@@ -9,9 +9,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use docker_test::Docker;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Node, Ran, Stream, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 const STACK: &str = "
 x-tool: &tool
@@ -193,7 +192,7 @@ fn sockets_survive_the_daemon_and_the_holder(node: &Node, tools: &[&Tool; 2]) {
     answer();
     assert_eq!(holders(), [first]);
 
-    kill(Pid::from_raw(first), Signal::SIGKILL).unwrap();
+    kill_process(Pid::from_raw(first).unwrap(), Signal::KILL).unwrap();
     until("another holder has the sockets", || {
         let held = |pid| fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
         // Three standard streams, the daemon, the host's socket, and two for each of three tools.

@@ -7,14 +7,13 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv6Addr, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::socket::{Shutdown, shutdown};
+use rustix::net::{Shutdown, shutdown};
 
 static STOPPING: AtomicBool = AtomicBool::new(false);
 /// Open connections.
@@ -41,11 +40,11 @@ fn run() -> Result<(), Box<dyn std::error::Error>> {
     // This takes clients with IPv4 too.
     let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))?;
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname")?.trim_end().to_owned();
-    let fd = listener.as_raw_fd();
+    let socket = listener.try_clone()?;
     let acceptor = thread::spawn(move || accept(&listener, &name));
     signals.wait()?;
     STOPPING.store(true, Ordering::SeqCst);
-    shutdown(fd, Shutdown::Read)?;
+    shutdown(socket, Shutdown::Read)?;
     acceptor.join().map_err(|_| "the acceptor panicked")?;
     while OPEN.load(Ordering::SeqCst) > 0 {
         thread::sleep(Duration::from_millis(5));

@@ -5,9 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use netns_test::Repository;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::Ran;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{CREATE, HOST, Rig, SLEEP, advised};
 
@@ -42,7 +41,7 @@ fn slow_move(rig: &Rig) {
     let mut moving = moving.spawn().unwrap();
     let mut lines = BufReader::new(moving.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(lines.any(|line| line.contains("copying")));
-    kill(Pid::from_raw(moving.id().try_into().unwrap()), Signal::SIGINT).unwrap();
+    kill_process(Pid::from_raw(moving.id().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
     let mut waited = Ran::new("the move".to_owned(), &moving.wait_with_output().unwrap());
     waited.stderr = lines.collect();
 

@@ -4,8 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use mkimage::{Config, Format, Image, Layers, Tree};
-use nix::sys::statvfs::statvfs;
 use node_test::{Node, Ran};
+use rustix::fs::statvfs;
 use testbed::{Front, Registry, busybox};
 
 use crate::{advised, on, output, repeat};
@@ -96,9 +96,9 @@ fn fill(node: &Node, limit: fn(u64) -> u64) {
     tree.add_file("/data", 0o644, vec![1; UNUSED]);
     node.load(&Image::build("unused:1", &Config::default(), vec![tree], Layers::Plain).unwrap());
     shell(node, &format!("sync -f {ROOT}"));
-    let found = statvfs(&node.dir().join(ROOT)).unwrap();
-    let free = found.blocks_available() * found.fragment_size();
-    let used = (found.blocks() - found.blocks_free()) * found.fragment_size();
+    let found = statvfs(node.dir().join(ROOT)).unwrap();
+    let free = found.f_bavail * found.f_frsize;
+    let used = (found.f_blocks - found.f_bfree) * found.f_frsize;
     let length = free - limit(used + free) + 8 * MIB;
     shell(node, &format!("fallocate --length={length} {ROOT}/filler"));
 }

@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use netns_test::Cluster;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::until;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// More than all there is between a command and who runs it.
 const MUCH: usize = 30_000_000;
@@ -151,7 +150,7 @@ fn leaving(cluster: &Cluster) {
 
     let mut ended = exec(cluster, &["web.1", "sleep", "4803"]).spawn().unwrap();
     awaits(cluster, "sleep 4803", true);
-    kill(Pid::from_raw(ended.id().try_into().unwrap()), Signal::SIGTERM).unwrap();
+    kill_process(Pid::from_raw(ended.id().try_into().unwrap()).unwrap(), Signal::TERM).unwrap();
     assert_eq!(ended.wait().unwrap().code(), Some(128 + 15));
     awaits(cluster, "sleep 4803", false);
     assert!(runs(cluster, "sleep 4802"));
@@ -187,7 +186,7 @@ fn much(cluster: &Cluster) {
     copier.join().unwrap().unwrap();
     assert!(copied.stdout == sent, "{} bytes of {}", copied.stdout.len(), sent.len());
 
-    kill(Pid::from_raw(full.id().try_into().unwrap()), Signal::SIGTERM).unwrap();
+    kill_process(Pid::from_raw(full.id().try_into().unwrap()).unwrap(), Signal::TERM).unwrap();
     assert_eq!(full.wait().unwrap().code(), Some(128 + 15));
     assert!(feeder.join().unwrap().is_err());
 }

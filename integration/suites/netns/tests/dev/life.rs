@@ -4,9 +4,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use netns_test::Cluster;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::until;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// The state of a process, a letter.
@@ -44,7 +43,7 @@ fn tasks_outlive_their_daemon_and_their_containerd() {
 fn started_while_it_ends(cluster: &Cluster) {
     let before = cluster.status("m1");
     let pid = before["Pid"].as_i64().unwrap().try_into().unwrap();
-    kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
     let socket = before["Socket"].as_str().unwrap();
     until("it answers no more", || match UnixStream::connect(socket) {
         Ok(_) => Err("it does".to_owned()),

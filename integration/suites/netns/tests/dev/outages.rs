@@ -4,9 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use netns_test::Cluster;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::until;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Exits with 0 at its stop signal.
 const POLITE: &str = "trap 'exit 0' TERM; sleep 1000000 & wait";
@@ -47,7 +46,9 @@ fn dev(cluster: &Cluster, command: &str) {
 fn crash(cluster: &Cluster) {
     for pid in cluster.tasks("w1") {
         // The other processes of a container end with its first.
-        let _ = kill(Pid::from_raw(pid.try_into().unwrap()), Signal::SIGKILL);
+        if let Some(pid) = Pid::from_raw(pid.try_into().unwrap()) {
+            let _ = kill_process(pid, Signal::KILL);
+        }
     }
 }
 

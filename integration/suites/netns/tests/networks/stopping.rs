@@ -7,9 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use netns_test::{Cluster, Load};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::until;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::service::{create, persist};
 
@@ -76,7 +75,7 @@ fn a_daemon_that_is_off_keeps_its_tasks() {
     for availability in ["active", "pause"] {
         persist(&cluster, "m1", &["node", "update", "--availability", availability, "w1"]);
         load.during(format!("without the daemon, {availability}"));
-        kill(Pid::from_raw(daemon(&cluster)), Signal::SIGTERM).unwrap();
+        kill_process(Pid::from_raw(daemon(&cluster)).unwrap(), Signal::TERM).unwrap();
         awaits(&cluster, "Disconnected");
         let stopped = Instant::now();
         while stopped.elapsed() < OFF {

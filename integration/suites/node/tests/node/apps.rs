@@ -1,9 +1,8 @@
 //! Real applications, from images of their Debian packages.
 
 use mkimage::{App, Layers};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Node, Process, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// A founded node with that application's image as `app:1`.
 fn node(app: App) -> Node {
@@ -81,7 +80,7 @@ fn nginx_serves_and_reloads() {
     let edit = "sed -i 's/\"well\"/\"better\"/' /etc/nginx/nginx.conf";
     assert_eq!(node.inside("web.1", edit).code, Some(0));
     let master = node.process(&row.id);
-    kill(Pid::from_raw(master.0), Signal::SIGHUP).unwrap();
+    kill_process(Pid::from_raw(master.0).unwrap(), Signal::HUP).unwrap();
 
     until("the new settings hold", || match page(&node, 8080, "/health") {
         page if page.ends_with("better") => Ok(()),

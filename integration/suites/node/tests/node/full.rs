@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mkimage::{Config, Image, Layers, Tree};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sys::statvfs::statvfs;
 use node_test::{Node, until};
+use rustix::fs::statvfs;
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use testbed::{Format, Front, Registry, busybox};
 
 /// A node whose state is on a file system of 160 MB in memory.
@@ -24,8 +24,7 @@ impl Small {
         let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
         assert!(node.stop_daemon().success(), "{}", node.log());
         let state = node.dir().join("state");
-        let kind = Some("tmpfs");
-        mount(kind, &state, kind, MsFlags::empty(), Some("size=160m")).unwrap();
+        mount("tmpfs", &state, "tmpfs", MountFlags::empty(), c"size=160m").unwrap();
         node.start_daemon();
         let _ = node.swarm(&["init"]).ok();
         Self { node, state }
@@ -49,7 +48,7 @@ impl Small {
 
 impl Drop for Small {
     fn drop(&mut self) {
-        let _ = umount2(&self.state, MntFlags::MNT_DETACH);
+        let _ = unmount(&self.state, UnmountFlags::DETACH);
     }
 }
 
@@ -122,9 +121,8 @@ impl ImageDisk {
         let node = Node::start();
         assert!(node.stop_daemon().success(), "{}", node.log());
         let root = node.dir().join("c/root");
-        let kind = Some("tmpfs");
         // A node removes images when less than 1 GiB is free. The end of containerd unmounts it.
-        mount(kind, &root, kind, MsFlags::empty(), Some("size=2g")).unwrap();
+        mount("tmpfs", &root, "tmpfs", MountFlags::empty(), c"size=2g").unwrap();
         node.restart_containerd();
         node.set_clock(Duration::from_secs(2 * 3600));
         node.start_daemon();
@@ -138,11 +136,9 @@ impl ImageDisk {
     fn shrink(&self, size: fn(u64) -> u64) -> Vec<String> {
         assert!(self.node.stop_daemon().success(), "{}", self.node.log());
         let found = statvfs(&self.root).unwrap();
-        let used = (found.blocks() - found.blocks_free()) * found.fragment_size();
+        let used = (found.f_blocks - found.f_bfree) * found.f_frsize;
         let size = format!("size={}", size(used));
-        let none = None::<&str>;
-        let remount = MsFlags::MS_REMOUNT;
-        mount(none, &self.root, none, remount, Some(size.as_str())).unwrap();
+        mount_remount(&self.root, MountFlags::empty(), size).unwrap();
         let log = self.node.log();
         self.node.start_daemon();
         let removed = log.lines().filter(|line| line.contains("removed: the disk is nearly full"));
@@ -230,7 +226,7 @@ fn filling_disk_loses_the_oldest_pulled_image_that_nothing_needs() {
     let remove = |words: &[&str]| node.swarm(&[words, &["docker.io/library/built:1"]].concat());
     let _ = warned.follow("image rm", remove).ok();
     until("less than 80 % are in use", || match statvfs(&disk.root).unwrap() {
-        found if found.blocks_free() * 5 > found.blocks() => Ok(()),
-        found => Err(format!("{found:?}")),
+        found if found.f_bfree * 5 > found.f_blocks => Ok(()),
+        found => Err(format!("{} of {} blocks are free", found.f_bfree, found.f_blocks)),
     });
 }

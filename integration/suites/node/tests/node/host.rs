@@ -7,9 +7,8 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::signal::Signal;
 use node_test::{Node, Process, Ran, program};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use swarm_pool::{Pool, subvolume};
 
 use crate::managers::signal;
@@ -17,7 +16,7 @@ use crate::managers::signal;
 /// Longest core dump, in bytes: if there is one, the test fails.
 const CORE: u64 = 64 << 10;
 /// A user without rights.
-const NOBODY: libc::uid_t = 65534;
+const NOBODY: u32 = 65534;
 
 /// A cgroup of this test alone: the default one belongs to all of them.
 fn cgroup() -> String {
@@ -210,8 +209,8 @@ fn failed_start_reports_only_its_cause() {
 fn take_name_of_daemon(node: &Node) -> UnixListener {
     let name = SocketAddr::from_abstract_name("swarm/daemon").unwrap();
     node.netns().run(|| {
-        // SAFETY: the call takes no pointers. It changes only this thread, which ends with the name.
-        assert_eq!(unsafe { libc::syscall(libc::SYS_setuid, NOBODY) }, 0);
+        // This changes only this thread, which ends with the name.
+        rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(NOBODY)).unwrap();
         UnixListener::bind_addr(&name).unwrap()
     })
 }
@@ -219,12 +218,13 @@ fn take_name_of_daemon(node: &Node) -> UnixListener {
 #[test]
 #[ignore = "needs root"]
 fn local_users_neither_keep_a_daemon_from_starting_nor_find_its_memory_on_disk() {
-    let (_, hard) = getrlimit(Resource::RLIMIT_CORE).unwrap();
+    let maximum = getrlimit(Resource::Core).maximum;
+    let current = Some(maximum.map_or(CORE, |hard| hard.min(CORE)));
     // The daemon inherits the limit.
-    setrlimit(Resource::RLIMIT_CORE, hard.min(CORE), hard).unwrap();
+    setrlimit(Resource::Core, Rlimit { current, maximum }).unwrap();
     let node = Node::start();
 
-    signal(&node, Signal::SIGABRT);
+    signal(&node, Signal::ABORT);
     let is_dumped = node.daemon_ended().core_dumped();
     let _name = take_name_of_daemon(&node);
     let started = node.try_start_daemon().map_err(|refused| refused.to_string());
@@ -289,8 +289,7 @@ fn the_bridge_has_the_subnet_that_was_named_and_sighup_ends_nothing() {
     let _ = node.swarm(&["init"]).ok();
 
     let pid = i32::try_from(node.pid()).unwrap();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGHUP)
-        .unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::HUP).unwrap();
     node_test::until("the signal is noticed", || {
         if node.log().contains("SIGHUP") { Ok(()) } else { Err(node.log()) }
     });

@@ -3,9 +3,8 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{DEADLINE, Node, Ran, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::host::daemon;
 use crate::identity::all_ready;
@@ -323,8 +322,8 @@ fn killed_force_new_cluster_can_be_repeated_without_loss() {
 
 /// Sends the node's daemon that signal.
 pub(crate) fn signal(node: &Node, signal: Signal) {
-    let daemon = Pid::from_raw(i32::try_from(node.pid()).unwrap());
-    kill(daemon, signal).unwrap();
+    let daemon = Pid::from_raw(i32::try_from(node.pid()).unwrap()).unwrap();
+    kill_process(daemon, signal).unwrap();
 }
 
 /// Joins, and has the first stop for a while when the newcomer's store is complete: it may have a
@@ -337,10 +336,10 @@ fn joined_unheard(first: &Node, second: &Node) -> Option<String> {
     without_pause.until("a complete store", || {
         testkit::wanted(second.log(), |it| it.contains("the store is complete"))
     });
-    signal(first, Signal::SIGSTOP);
+    signal(first, Signal::STOP);
     // It waits for the others' answer longer than anybody else does here.
     let printed = join.wait_with_output().unwrap();
-    signal(first, Signal::SIGCONT);
+    signal(first, Signal::CONT);
     let printed = String::from_utf8(printed.stderr).unwrap();
     printed.contains("not confirmed as a voting manager").then_some(printed)
 }

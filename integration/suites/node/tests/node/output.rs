@@ -3,9 +3,8 @@
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Node, Stream, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Writes three lines, the second to its errors, then one for each line of a file.
 const SPEAKER: [&str; 3] =
@@ -133,7 +132,7 @@ fn commands_end_with_their_code() {
     let mut input = fed.stdin.take().unwrap();
     input.write_all(b"a").unwrap();
     fed.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    kill(Pid::from_raw(fed.id().try_into().unwrap()), Signal::SIGHUP).unwrap();
+    kill_process(Pid::from_raw(fed.id().try_into().unwrap()).unwrap(), Signal::HUP).unwrap();
     input.write_all(b"b").unwrap();
     drop(input);
     let fed = fed.wait_with_output().unwrap();

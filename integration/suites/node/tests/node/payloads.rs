@@ -6,9 +6,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Node, Row, until};
+use rustix::process::{Pid, Signal, kill_process};
 use testbed::Format;
 
 use crate::roles::strangers;
@@ -120,8 +119,8 @@ fn tasks_find_their_configs_and_secrets_whatever_is_killed() {
     check(&before);
 
     // This task cannot be prepared before its node has lost both its daemon and the manager.
-    let containerd = Pid::from_raw(i32::try_from(worker.containerd_pid()).unwrap());
-    kill(containerd, Signal::SIGSTOP).unwrap();
+    let containerd = Pid::from_raw(i32::try_from(worker.containerd_pid()).unwrap()).unwrap();
+    kill_process(containerd, Signal::STOP).unwrap();
     let place =
         format!("node.id=={}", worker.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok());
     let line = ["service", "create", "-d", "--name", "late", "--constraint", &place];
@@ -131,7 +130,7 @@ fn tasks_find_their_configs_and_secrets_whatever_is_killed() {
     let late = manager.history_when("the task is being prepared", "late", is_prepared);
     worker.kill_daemon();
     manager.kill_daemon();
-    kill(containerd, Signal::SIGCONT).unwrap();
+    kill_process(containerd, Signal::CONT).unwrap();
     worker.process(&before[1].1.id).kill();
     worker.start_daemon();
     until("the task waits for its secret", || {

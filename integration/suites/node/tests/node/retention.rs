@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use node_test::{Node, Ran, until};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use swarm_proto::v1;
 use testkit::wanted;
 
@@ -113,9 +113,8 @@ fn logs_end_after_a_week_and_with_the_cluster() {
 fn filling_disk_takes_old_logs_before_new_lines() {
     let node = Node::ready();
     let logs = node.dir().join("state/logs");
-    let kind = Some("tmpfs");
     fs::create_dir_all(&logs).unwrap();
-    mount(kind, &logs, kind, MsFlags::empty(), Some("size=770m")).unwrap();
+    mount("tmpfs", &logs, "tmpfs", MountFlags::empty(), c"size=770m").unwrap();
     let _mounted = Mounted(&logs);
     run_and_remove(&node, "old", "echo hello");
     assert_eq!(swarm(&node, "logs --raw old").ok(), "hello");
@@ -132,7 +131,7 @@ struct Mounted<'a>(&'a std::path::Path);
 
 impl Drop for Mounted<'_> {
     fn drop(&mut self) {
-        let _ = umount2(self.0, MntFlags::MNT_DETACH);
+        let _ = unmount(self.0, UnmountFlags::DETACH);
     }
 }
 

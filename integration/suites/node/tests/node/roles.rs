@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use node_test::{DEADLINE, Netns, Node, Process, Ran, switch, terms_led, until};
+use rustix::process::Signal;
 use testbed::Format;
 use testkit::Wait;
 
@@ -320,9 +320,9 @@ fn a_manager_without_a_store_is_a_worker_until_the_others_are_back() {
     [&first, &second].into_iter().for_each(Node::start_daemon);
     // They fall silent when it asks them for a store, and count the vote that it had.
     catch("it begins to be one", || third.log().contains("the node changes its role"));
-    [&first, &second].into_iter().for_each(|other| signal(other, Signal::SIGSTOP));
+    [&first, &second].into_iter().for_each(|other| signal(other, Signal::STOP));
     assert!(third.swarm(&["leave"]).refusal().contains("--force"));
-    [&first, &second].into_iter().for_each(|other| signal(other, Signal::SIGCONT));
+    [&first, &second].into_iter().for_each(|other| signal(other, Signal::CONT));
     statuses(&third, &["Leader", "Reachable", "Reachable"]);
     demoted_before_it_has_a_store(&first, &third);
 }

@@ -5,9 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Node, Ran, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::host::daemon;
 
@@ -168,7 +167,7 @@ fn hanging_check(node: &Node) -> Child {
 }
 
 fn end(mut check: Child, signal: Signal) {
-    kill(Pid::from_raw(check.id().try_into().unwrap()), signal).unwrap();
+    kill_process(Pid::from_raw(check.id().try_into().unwrap()).unwrap(), signal).unwrap();
     until("the check exits", || check.try_wait().unwrap().ok_or("it runs".to_owned()));
 }
 
@@ -177,10 +176,10 @@ fn end(mut check: Child, signal: Signal) {
 fn interrupted_check_cleans_up_and_a_killed_one_leaves_that_to_the_next() {
     let node = Node::start();
 
-    end(hanging_check(&node), Signal::SIGINT);
+    end(hanging_check(&node), Signal::INT);
     assert_no_traces(&node);
 
-    end(hanging_check(&node), Signal::SIGKILL);
+    end(hanging_check(&node), Signal::KILL);
     assert!(namespaces(&node).contains("swarm-check"));
     let _ = daemon(&node, &["--check"]).ok();
     assert_no_traces(&node);

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use netns_test::Cluster;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::{Ran, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 /// Ignores its stop signal.
@@ -102,6 +101,7 @@ impl Rig {
 
     fn daemon(&self, node: &str) -> Pid {
         Pid::from_raw(self.cluster.status(node)["Pid"].as_i64().unwrap().try_into().unwrap())
+            .unwrap()
     }
 
     /// The cgroup of a task or of the watchdog, in the hierarchy that freezes.
@@ -119,7 +119,7 @@ impl Rig {
 
 fn processes(cgroup: &Path) -> Vec<Pid> {
     let listed = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-    listed.lines().map(|it| Pid::from_raw(it.parse().unwrap())).collect()
+    listed.lines().map(|it| Pid::from_raw(it.parse().unwrap()).unwrap()).collect()
 }
 
 fn until_empty(cgroup: &Path) {
@@ -137,7 +137,7 @@ fn lease_holds_while_the_daemon_is_dead_or_hangs() {
     let task = rig.task_cgroup();
     let watchdog = rig.cgroup(home, "lease-watchdog");
     let first = processes(&watchdog)[0];
-    kill(first, Signal::SIGKILL).unwrap();
+    kill_process(first, Signal::KILL).unwrap();
     until("the watchdog is replaced", || {
         processes(&watchdog).into_iter().find(|it| *it != first).ok_or_else(String::new)
     });
@@ -155,10 +155,10 @@ fn lease_holds_while_the_daemon_is_dead_or_hangs() {
     let home = rig.protected();
     let task = rig.task_cgroup();
     let daemon = rig.daemon(home);
-    kill(daemon, Signal::SIGSTOP).unwrap();
+    kill_process(daemon, Signal::STOP).unwrap();
     rig.fails_over(home);
     assert_eq!(processes(&task), []);
-    kill(daemon, Signal::SIGCONT).unwrap();
+    kill_process(daemon, Signal::CONT).unwrap();
 
     rig.protected();
     rig.assert_no_overlap();

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use netns_test::{Disk, FileSystem};
-use nix::sys::statvfs::statvfs;
 use node_test::until;
+use rustix::fs::statvfs;
 
 use super::{NODES, Rig};
 
@@ -49,8 +49,8 @@ impl Rig {
     /// Asserts that the snapshots and copies on a node share their blocks.
     #[track_caller]
     fn stores_at_most(&self, node: &str, bytes: u64) {
-        let space = statvfs(&self.pool(node).root()).unwrap();
-        let used = (space.blocks() - space.blocks_free()) * space.fragment_size();
+        let space = statvfs(self.pool(node).root()).unwrap();
+        let used = (space.f_blocks - space.f_bfree) * space.f_frsize;
         assert!(used <= bytes, "{node} uses {} MiB", used / MIB);
     }
 }
@@ -212,7 +212,7 @@ fn history_gives_way_to_live_data_within_the_stack_that_holds_the_space() {
 /// Leaves the disk room for small files, but less than its reserve.
 pub(super) fn stop_growth(dir: &Path) {
     let space = statvfs(dir).unwrap();
-    let bytes = space.blocks_available() * space.fragment_size() - 32 * MIB;
+    let bytes = space.f_bavail * space.f_frsize - 32 * MIB;
     let mut fallocate = Command::new("fallocate");
     assert!(
         fallocate

@@ -3,6 +3,7 @@
 use std::fs;
 
 use node_test::{Netns, Node, until, wire};
+use rustix::fs::{CWD, Mode, mkfifoat};
 use testbed::{Config, Format, Layers};
 
 use super::roles::docker;
@@ -113,7 +114,7 @@ fn sidecar_blocks_host_access(ann: &Laptop<'_>, dora: &Laptop<'_>) {
 
 fn fifo_as_user_database_fails_at_once(manager: &Node) {
     let fifo = manager.dir().join("group");
-    nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRUSR).unwrap();
+    mkfifoat(CWD, &fifo, Mode::RUSR).unwrap();
     let mount = format!("type=bind,source={},target=/etc/group", fifo.display());
 
     let _ = manager

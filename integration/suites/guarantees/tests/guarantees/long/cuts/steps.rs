@@ -8,9 +8,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use netns_test::{Cluster, Pool};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use node_test::until;
+use rustix::process::{Pid, Signal, kill_process};
 use testkit::Wait;
 
 use super::cut::{Cut, Fault};
@@ -38,7 +37,7 @@ impl Rig<'_> {
         let reached = STEP.try_until(step, is_reached);
         reached.unwrap_or_else(|why| panic!("{why}\n{:#}", self.status("pg")));
         // The daemon would be some steps further by the time `swarm dev` has started.
-        kill(Pid::from_raw(pid.try_into().unwrap()), Signal::SIGKILL).unwrap();
+        kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), Signal::KILL).unwrap();
         println!("{fault:?} of {node} after {:.0?}: {step}", start.elapsed());
         let cut = Cut { fault, hits_target: false, delay: Duration::ZERO, length: Duration::ZERO };
         cut.strike(self.cluster, node, &self.disks[worker]);
