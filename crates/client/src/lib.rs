@@ -257,6 +257,10 @@ impl Client {
         let channel = Endpoint::from_static("http://swarm.sock")
             .max_frame_size(MAX_FRAME_BYTES)
             .connect_with_connector_lazy(connector);
+        Self::on(channel, target)
+    }
+
+    fn on(channel: Channel, target: String) -> Self {
         Self {
             direct: Transport::Connection(channel.clone()),
             channel: Transport::Connection(channel),
@@ -283,19 +287,7 @@ impl Client {
     #[must_use]
     pub fn remote(channel: Channel, address: &str) -> Self {
         let target = format!("the manager at {address}");
-        Self {
-            direct: Transport::Connection(channel.clone()),
-            channel: Transport::Connection(channel),
-            target,
-            allow_port_conflict: false,
-            allow_second_writer: false,
-            allow_older_image: false,
-            command: None,
-            is_remote: true,
-            remote_host: None,
-            dialed: None,
-            context: None,
-        }
+        Self { is_remote: true, ..Self::on(channel, target) }
     }
 
     /// The same client, which knows the name of its context.

@@ -48,7 +48,7 @@ fn bind(spec: &docker::BindOptions, path: &str) -> Result<BindOptions, ReadError
     ];
     let key = "BindOptions.Propagation";
     Ok(BindOptions {
-        propagation: word(path, key, &spec.propagation, &all, words::propagation)?,
+        propagation: word(path, key, &spec.propagation, &all, Propagation::name)?,
         non_recursive: spec.non_recursive,
         create_mountpoint: spec.create_mountpoint,
         read_only_non_recursive: spec.read_only_non_recursive,

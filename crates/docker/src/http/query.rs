@@ -5,6 +5,7 @@ use std::str::FromStr;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use serde_json::Value;
+use swarm_client::TerminalSize;
 use swarm_types::Timestamp;
 
 use super::ApiError;
@@ -64,6 +65,15 @@ impl Query {
         }
         let number = text.parse().map(Some);
         number.map_err(|_| ApiError::invalid(format!("invalid value for {name}: {text:?}")))
+    }
+
+    /// The parameters `h` and `w` of a resize.
+    pub(crate) fn terminal_size(&self) -> Result<TerminalSize, ApiError> {
+        let missing = || ApiError::invalid("the terminal size needs the parameters h and w");
+        Ok(TerminalSize {
+            rows: self.number("h")?.ok_or_else(missing)?,
+            columns: self.number("w")?.ok_or_else(missing)?,
+        })
     }
 
     /// Seconds since the epoch with up to nine decimals; `None` when it is absent or 0.

@@ -95,6 +95,21 @@ pub enum Propagation {
     Slave,
 }
 
+impl Propagation {
+    /// The name in mount options and in Docker's API.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::RPrivate => "rprivate",
+            Self::Private => "private",
+            Self::RShared => "rshared",
+            Self::Shared => "shared",
+            Self::RSlave => "rslave",
+            Self::Slave => "slave",
+        }
+    }
+}
+
 /// Options of a volume mount.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VolumeOptions {

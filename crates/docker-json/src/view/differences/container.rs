@@ -168,7 +168,7 @@ fn add_mount(all: &mut Settings, mount: &Mount) {
         read_only_non_recursive,
         read_only_force_recursive,
     } = bind.clone().unwrap_or_default();
-    parts.text("propagation", words::propagation(propagation));
+    parts.text("propagation", propagation.name());
     parts.flag("non-recursive", non_recursive);
     parts.flag("create_host_path", create_mountpoint);
     parts.flag("writable submounts", read_only_non_recursive);

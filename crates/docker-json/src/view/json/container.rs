@@ -129,7 +129,7 @@ pub(super) fn mount(mount: &Mount) -> schema::mount::Mount {
         read_only: mount.read_only,
         consistency: words::consistency(mount.consistency).to_owned(),
         bind_options: mount.bind.map(|it| schema::mount::BindOptions {
-            propagation: words::propagation(it.propagation).to_owned(),
+            propagation: it.propagation.name().to_owned(),
             non_recursive: it.non_recursive,
             create_mountpoint: it.create_mountpoint,
             read_only_non_recursive: it.read_only_non_recursive,

@@ -68,7 +68,7 @@ impl Instance<'_> {
         match mount.kind {
             MountKind::Bind => {
                 let propagation = mount.bind.as_ref().map(|it| it.propagation).unwrap_or_default();
-                MountPoint { propagation: words::propagation(propagation), ..point }
+                MountPoint { propagation: propagation.name(), ..point }
             }
             MountKind::Volume => {
                 let name = self.volume_name(mount);

@@ -2,7 +2,7 @@
 
 use swarm_proto::v1::RestartMode;
 use swarm_types::spec::container::Isolation;
-use swarm_types::spec::mount::{Consistency, MountKind, Propagation};
+use swarm_types::spec::mount::{Consistency, MountKind};
 use swarm_types::spec::service::{EndpointMode, FailureAction, PublishMode, UpdateOrder};
 use swarm_types::spec::task::{NetworkTarget, RestartCondition};
 
@@ -63,17 +63,6 @@ pub const fn consistency(consistency: Consistency) -> &'static str {
         Consistency::Full => "consistent",
         Consistency::Cached => "cached",
         Consistency::Delegated => "delegated",
-    }
-}
-
-pub const fn propagation(propagation: Propagation) -> &'static str {
-    match propagation {
-        Propagation::RPrivate => "rprivate",
-        Propagation::Private => "private",
-        Propagation::RShared => "rshared",
-        Propagation::Shared => "shared",
-        Propagation::RSlave => "rslave",
-        Propagation::Slave => "slave",
     }
 }
 

@@ -2,7 +2,7 @@
 
 use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
-use swarm_client::{ContainerChange, RefusalCode, TerminalSize};
+use swarm_client::{ContainerChange, RefusalCode};
 use swarm_types::TaskId;
 
 use super::super::{Api, Shared};
@@ -95,11 +95,7 @@ pub(crate) async fn resize(
     Path(name): Path<String>,
     query: Query,
 ) -> Outcome {
-    let missing = || ApiError::invalid("the terminal size needs the parameters h and w");
-    let size = TerminalSize {
-        rows: query.number("h")?.ok_or_else(missing)?,
-        columns: query.number("w")?.ok_or_else(missing)?,
-    };
+    let size = query.terminal_size()?;
     running(&api, &name).await?;
     change(&api, &name, ContainerChange::Resize(size)).await?;
     reply::done()

@@ -352,11 +352,7 @@ pub(crate) async fn resize(
     Path(id): Path<String>,
     query: Query,
 ) -> Outcome {
-    let missing = || ApiError::invalid("the terminal size needs the parameters h and w");
-    let size = TerminalSize {
-        rows: query.number("h")?.ok_or_else(missing)?,
-        columns: query.number("w")?.ok_or_else(missing)?,
-    };
+    let size = query.terminal_size()?;
     let input = api.execs.with(&id, |it| {
         it.command.size = Some(size);
         it.input.clone()

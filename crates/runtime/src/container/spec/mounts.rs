@@ -199,14 +199,7 @@ fn bind(planned: &Planned, bind: &BindOptions, host: &HostFeatures) -> Result<Ve
     if planned.read_only {
         options.push(if recursive && !bind.read_only_non_recursive { "rro" } else { "ro" });
     }
-    options.push(match bind.propagation {
-        Propagation::RPrivate => "rprivate",
-        Propagation::Private => "private",
-        Propagation::RShared => "rshared",
-        Propagation::Shared => "shared",
-        Propagation::RSlave => "rslave",
-        Propagation::Slave => "slave",
-    });
+    options.push(bind.propagation.name());
     Ok(words(&options))
 }
 
