@@ -5,11 +5,12 @@
 //! change, or the present one. So the creation of a service costs about 250 bytes, and an update the
 //! encoded spec too. Every write of a spec has to be recorded, also those of managers.
 //!
-//! Old entries are dropped only when a new one is added, so that every replica drops the same ones.
+//! Entries are merged or dropped only when a new one is added, so that every replica has the same ones.
 
 pub(crate) mod entries;
 mod shares;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +36,8 @@ pub const HISTORY_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Number of recent changes that are kept regardless of age, because a clock jump could expire all of them at
 /// once.
 pub const HISTORY_MIN_ENTRIES: usize = 1000;
-/// Limit for the memory of all entries, in bytes. A deployer that fills it loses its own entries first.
+/// Limit for the memory of all entries, in bytes. A deployer that fills it has its own entries merged or
+/// dropped first.
 pub const HISTORY_MEMORY: usize = 16 << 20;
 /// Memory of an entry beside its texts and its object.
 const ENTRY: usize = 256;
@@ -84,15 +86,14 @@ impl History {
             }
             let before = before.and_then(encoded).unwrap_or_default();
             let origin = origin.get_or_insert_with(|| origin_of(group)).clone();
-            self.insert(PastChange { index, at, origin, object, before });
+            self.insert(PastChange { index, at, origin, object, before, merged: 0 });
             self.forget(at);
         }
     }
 
     /// Adds a change that is newer than all others.
     pub(crate) fn insert(&mut self, change: PastChange) {
-        self.sum.add(Sum::of(&canonical::past_change(&change)));
-        self.memory += memory(&change);
+        self.add(&change);
         self.changes.insert(self.next, Arc::new(change));
         self.next += 1;
     }
@@ -126,20 +127,41 @@ impl History {
         }
     }
 
-    /// Drops some entries. The others get new keys, because [`Self::since`] stops at a gap.
+    /// Merges or drops some entries. The others get new keys, because [`Self::since`] stops at a gap.
     fn make_room(&mut self) {
-        let changes = Vec::from_iter(self.iter().cloned());
-        let last_dropped = shares::last_dropped(&changes);
+        let mut changes = Vec::from_iter(self.iter().cloned());
+        let floods = shares::floods(&changes);
+        let last_dropped =
+            if floods.is_empty() { shares::last_dropped(&changes) } else { BTreeMap::new() };
+        let mut merged_away = BTreeSet::new();
+        for flood in floods {
+            let Some((&last, earlier)) = flood.split_last() else { continue };
+            let summary = PastChange {
+                before: changes[flood[0]].before.clone(),
+                merged: flood.iter().map(|&position| changes[position].merged + 1).sum::<u64>() - 1,
+                ..PastChange::clone(&changes[last])
+            };
+            self.subtract(&changes[last]);
+            self.add(&summary);
+            changes[last] = Arc::new(summary);
+            merged_away.extend(earlier.iter().copied());
+        }
         self.changes = Map::default();
         self.next = 0;
         for (position, change) in changes.into_iter().enumerate() {
-            if last_dropped.get(&change.object).is_some_and(|last| position <= *last) {
+            let is_dropped = last_dropped.get(&change.object).is_some_and(|last| position <= *last);
+            if is_dropped || merged_away.contains(&position) {
                 self.subtract(&change);
             } else {
                 self.changes.insert(self.next, change);
                 self.next += 1;
             }
         }
+    }
+
+    fn add(&mut self, change: &PastChange) {
+        self.memory += memory(change);
+        self.sum.add(Sum::of(&canonical::past_change(change)));
     }
 
     fn subtract(&mut self, gone: &PastChange) {

@@ -34,6 +34,9 @@ pub struct PastChange {
     pub object: ObjectId,
     /// The encoded object before, without data of secrets and configs. Empty if it did not exist.
     pub before: Vec<u8>,
+    /// Number of earlier changes of the object by the same caller that a full history has merged into this
+    /// one. `before` is then the object before the first of them.
+    pub merged: u64,
 }
 
 impl PastChange {

@@ -24,6 +24,8 @@ pub struct StackChange {
     pub origin: Origin,
     /// Each object once, the oldest change first.
     pub specs: Vec<SpecChange>,
+    /// Number of the caller's earlier changes that a full history has merged into these.
+    pub merged: u64,
 }
 
 /// An object before and after a command. It has no data of secrets and configs.
@@ -195,11 +197,13 @@ fn grouped(entries: Vec<HistoryEntry>) -> Vec<StackChange> {
                 at: change.at,
                 index: change.index,
                 origin: change.origin,
+                merged: change.merged,
                 specs,
             });
             continue;
         };
         command.at = change.at;
+        command.merged += change.merged;
         match command.specs.iter_mut().find(|it| is_object(it)) {
             Some(later) => later.before = before,
             None => command.specs.push(SpecChange { before, after }),
@@ -232,7 +236,8 @@ mod tests {
     ) -> HistoryEntry {
         let object = after.as_ref().or(before.as_ref()).unwrap().id();
         let at = Timestamp::default().after(Duration::from_secs(at));
-        let change = PastChange { index: 1, at, origin: origin.clone(), object, before: vec![] };
+        let change =
+            PastChange { index: 1, at, origin: origin.clone(), object, before: vec![], merged: 0 };
         HistoryEntry { change, before, after }
     }
 

@@ -173,7 +173,7 @@ changes! {
 }
 
 mirror!(Origin { caller: same, command: same, run: maybe_id, is_deployer: same });
-mirror!(PastChange { index: same, origin: filled, object: need, before: same }
+mirror!(PastChange { index: same, origin: filled, object: need, before: same, merged: same }
     as { at_ns = at: time });
 mirror!(CreateTask {
     id: id,

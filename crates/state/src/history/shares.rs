@@ -1,20 +1,63 @@
-//! Chooses the entries that a full history drops, so that a deployer's flood displaces its own entries.
+//! Chooses the entries that a full history merges or drops, so that a deployer's flood displaces no others.
 //!
-//! While deployers use more than half of the memory, the deployer with the most bytes loses its oldest entries.
+//! While deployers use more than half of the memory, the deployer with the most bytes has its rapid changes of
+//! an object merged into one entry. If that frees too little, it loses its oldest entries.
 //! Otherwise the oldest of all entries go. The half protects admins and nodes however many names a thief has.
 //!
 //! An entry takes the earlier entries of its object with it. The object after a change is read from the next
 //! entry, so a gap would show the dropped change under the previous caller's name.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_types::{ObjectId, PastChange};
 
-use super::{HISTORY_MEMORY, memory};
+use super::{ENTRY, HISTORY_MEMORY, memory};
 
 /// Bytes that are freed at a time, because the choice reads the whole history.
 const STEP: usize = 1 << 20;
+/// Merging must free this many bytes, or each new entry would start another choice.
+const MIN_MERGED: usize = STEP / 16;
+/// Longest pause between two changes of a flood.
+const FLOOD_PAUSE: Duration = Duration::from_secs(60);
+
+/// The entries to merge, as positions in `changes`, which has the oldest first. Each list has two or more
+/// successive changes of one object, in order. Empty if entries must be dropped instead.
+pub(super) fn floods(changes: &[Arc<PastChange>]) -> Vec<Vec<usize>> {
+    let Some((name, _)) = largest_share(changes) else { return Vec::new() };
+    let mut by_object = BTreeMap::<ObjectId, Vec<usize>>::new();
+    for (position, change) in changes.iter().enumerate() {
+        by_object.entry(change.object).or_default().push(position);
+    }
+    let continues = |earlier: &usize, later: &usize| {
+        let earlier = &changes[*earlier];
+        let later = &changes[*later];
+        share(earlier) == Some(name)
+            && share(later) == Some(name)
+            // A stack's rollback must still see which entries come from Docker's client.
+            && earlier.origin.run.is_some() == later.origin.run.is_some()
+            && later.at.since(earlier.at) <= FLOOD_PAUSE
+    };
+    let gain = |flood: &[usize]| -> usize {
+        flood.iter().skip(1).map(|&position| ENTRY + changes[position].before.len()).sum()
+    };
+    let all = by_object.values().flat_map(|positions| positions.chunk_by(continues));
+    let mut all = Vec::from_iter(all.filter(|flood| flood.len() > 1));
+    // The largest come first, so that the deployer's ordinary work stays as it is.
+    all.sort_by_cached_key(|flood| Reverse(gain(flood)));
+    let mut chosen = Vec::new();
+    let mut freed = 0;
+    for flood in all {
+        chosen.push(flood.to_vec());
+        freed += gain(flood);
+        if freed >= MIN_MERGED {
+            return chosen;
+        }
+    }
+    Vec::new()
+}
 
 /// For each object that loses entries, the position of the last one in `changes`, which has the oldest first.
 /// Drops at least one entry.

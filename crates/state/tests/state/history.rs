@@ -146,7 +146,7 @@ fn the_history_has_a_limit_in_bytes() {
         Change::UpdateService(id, Box::new(spec))
     };
     for letter in ["a", "b"].into_iter().cycle().take(20) {
-        world.must(long(letter));
+        world.act(vec![from("ann"), long(letter)]).unwrap();
     }
 
     let view = world.view();
@@ -184,16 +184,33 @@ fn flood_of_a_deployer_or_of_rollbacks_keeps_the_changes_of_others() {
 
         let after = summarize(&world);
         assert!(after.ends_with(&before), "{after:?}");
-        // An entry before a gap would seem to have made the dropped changes.
-        let of_flood = &after[..after.len() - before.len()];
-        assert!(of_flood.iter().all(|(_, old, new)| old.map(|it| it + 1) == *new), "{after:?}");
-        assert!((10..16).contains(&of_flood.len()), "{after:?}");
         let view = world.view();
+        let of_flood =
+            view.history().into_iter().filter(|it| it.change.object == ObjectId::Service(id));
+        // The creation and 20 updates.
+        assert_eq!(of_flood.map(|it| it.change.merged + 1).sum::<u64>(), 21);
         for entry in view.history() {
             let change = entry.change;
             assert_eq!(view.origin(change.index, change.object), Some(&change.origin));
         }
     }
+}
+
+#[test]
+fn flood_is_merged_and_keeps_the_earlier_changes_of_its_object() {
+    let mut world = World::new();
+    let id = world.service("flood");
+    let update = Change::UpdateService(id, Box::new(scaled("flood", 77)));
+    world.act(vec![from("ann"), update]).unwrap();
+    let before = summarize(&world);
+
+    flood(&mut world, id, |_| from_deployer("eve"));
+
+    let after = summarize(&world);
+    assert!(after.ends_with(&before), "{after:?}");
+    let (caller, old, new) = &after[after.len() - before.len() - 1];
+    assert_eq!((caller.as_str(), *old), ("eve", Some(77)));
+    assert!(*new > Some(10), "{after:?}");
 }
 
 #[test]

@@ -72,7 +72,10 @@ fn show(
     let template = out.row_template()?;
     let now = Timestamp::now();
     // A command that removes the objects it has created, such as `run --like`, leaves no change to show.
-    for change in changes.iter().filter(|it| it.specs.iter().any(|spec| spec.newest().is_some())) {
+    let is_shown = |change: &&StackChange| {
+        change.merged > 0 || change.specs.iter().any(|spec| spec.newest().is_some())
+    };
+    for change in changes.iter().filter(is_shown) {
         match &template {
             Some(template) => out.row(&row(change, values), template)?,
             None => {
@@ -98,6 +101,12 @@ fn lines(change: &StackChange, values: ShowValues, now: Timestamp) -> Vec<String
         caller => format!("{when}: {command} by {caller}"),
     };
     let mut lines = vec![head];
+    if change.merged > 0 {
+        lines.push(format!(
+            "  includes earlier changes by this caller, merged because the history was full: {}",
+            change.merged
+        ));
+    }
     for it in change.visible() {
         let (kind, name) = it.title();
         lines.push(format!("  {kind} {name}: {}", change.verb(it)));
@@ -136,6 +145,7 @@ fn row(change: &StackChange, values: ShowValues) -> Row {
     });
     Row::new([("Caller", change.origin.caller.clone()), ("Command", change.origin.command.clone())])
         .with("Time", json::time(change.at))
+        .with("Merged", change.merged)
         .with("Changes", specs.collect::<Vec<Value>>())
 }
 
@@ -153,6 +163,7 @@ mod tests {
         StackChange {
             at: Timestamp::now(),
             index: 0,
+            merged: 0,
             origin,
             specs: vec![SpecChange { before, after }],
         }
@@ -187,6 +198,8 @@ mod tests {
             render_change(change("", service(3), service(2)))[1],
             "  service web: rolled back"
         );
+        let flood = StackChange { merged: 40, ..change("eve", service(2), service(3)) };
+        assert!(render_change(flood)[1].ends_with("history was full: 40"));
         let down = render_change(change("", node(NodeState::Ready), node(NodeState::Down)));
         assert_eq!(down, ["by the managers", "  node w1: down"]);
     }

@@ -36,6 +36,9 @@ pub(super) fn list(changes: &[StackChange], service: &str) -> Markup {
 /// heading, and a config of the same name is left out.
 pub(super) fn objects(change: &StackChange, own: Option<&str>) -> Markup {
     html! {
+        @if change.merged > 0 {
+            p.dim { "Includes earlier changes, merged because the history was full: " (change.merged) }
+        }
         @for object in change.visible().filter(|it| own.is_none() || it.title().0 == "service") {
             @let (kind, name) = object.title();
             @let differences = differences_of(change, object);

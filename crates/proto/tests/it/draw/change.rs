@@ -37,7 +37,7 @@ fields! {
     SnapshotHeader { applied, at, hash }
     AbortReason { status_code, refusal_code, message }
     Origin { caller, command, run, is_deployer }
-    PastChange { index, at, origin, object, before }
+    PastChange { index, at, origin, object, before, merged }
 }
 
 cases! {
