@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use crate::{ObjectId, RequestId, Timestamp};
 
-/// Longest pause between two changes of a command that names no run, such as `docker stack deploy`.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
-
 /// Where a group of changes comes from.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Origin {
@@ -40,9 +37,12 @@ pub struct PastChange {
 }
 
 impl PastChange {
+    /// Longest pause between two changes of a command that names no run, such as `docker stack deploy`.
+    pub const MAX_PAUSE: Duration = Duration::from_secs(10);
+
     /// Whether one command made this change and a later one, which came from `origin` at the time `at`.
     #[must_use]
     pub fn is_same_command(&self, origin: &Origin, at: Timestamp) -> bool {
-        self.origin == *origin && (origin.run.is_some() || at.since(self.at) <= MAX_PAUSE)
+        self.origin == *origin && (origin.run.is_some() || at.since(self.at) <= Self::MAX_PAUSE)
     }
 }

@@ -82,7 +82,9 @@ impl Control {
         let submission = |view: &Snapshot, origin| {
             check_version(view, stack, rollback.stack_version)?;
             let target = match rollback.revision {
-                0 => single_calls::rollback_target(view, stack).unwrap_or(RollbackTarget::Previous),
+                0 => {
+                    single_calls::rollback_target(view, stack)?.unwrap_or(RollbackTarget::Previous)
+                }
                 revision => RollbackTarget::Revision(revision),
             };
             Ok(Submission::RollBackStack(stack.to_owned(), target, deadline, origin))

@@ -7,14 +7,22 @@ use std::collections::BTreeMap;
 
 use swarm_planner::{EarlierSpec, RollbackTarget};
 use swarm_proto::records::decode_object;
-use swarm_state::Snapshot;
+use swarm_state::{HistoryEntry, Snapshot};
 use swarm_types::object::deployment::VersionChange;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Object, ObjectId, PastChange};
+use swarm_types::{Object, ObjectId, PastChange, Timestamp};
+use tonic::Status;
 
 /// The state before the last deploy by single calls; `None` if a deployment came after that, or if that
 /// deploy created the stack.
-pub(super) fn rollback_target(view: &Snapshot, stack: &str) -> Option<RollbackTarget> {
+///
+/// # Errors
+///
+/// `FAILED_PRECONDITION` if the history may lack that deploy, or a part of it.
+pub(super) fn rollback_target(
+    view: &Snapshot,
+    stack: &str,
+) -> Result<Option<RollbackTarget>, Status> {
     let since = view.deployments_of(stack).last().map_or(0, |it| it.meta.spec_version);
     let history = view.history();
     let mut specs = BTreeMap::<String, EarlierSpec>::new();
@@ -34,21 +42,71 @@ pub(super) fn rollback_target(view: &Snapshot, stack: &str) -> Option<RollbackTa
         if spec.annotations.stack() != stack {
             continue;
         }
-        match later {
-            None if !is_release(before.as_ref(), after.as_ref()) => continue,
-            Some(it) if !change.is_same_command(&it.origin, it.at) => break,
-            _ => later = Some(change),
+        if later.is_some_and(|later| !change.is_same_command(&later.origin, later.at)) {
+            break;
         }
+        // A merged entry may span several deploys.
+        if change.merged > 0 {
+            return Err(incomplete(stack));
+        }
+        if later.is_none() && !is_release(before.as_ref(), after.as_ref()) {
+            continue;
+        }
+        later = Some(change);
         let name = spec.annotations.name.clone();
         versions.extend(before.iter().zip(&after).flat_map(|(old, new)| rotations(old, new)));
         let present = view.service_by_name(&name).map(|service| service.spec.mode);
         let keeps_scale = present != after.map(|spec| spec.mode);
         specs.entry(name).or_insert(EarlierSpec { spec: None, keeps_scale }).spec = before;
     }
+    for (index, at) in forgotten_changes(view, &history, stack) {
+        let is_before_deploy = later
+            .is_some_and(|first| index < first.index && first.at.since(at) > PastChange::MAX_PAUSE);
+        if index > since && !is_before_deploy {
+            return Err(incomplete(stack));
+        }
+    }
     let mut services = view.services().filter(|it| it.spec.annotations.stack() == stack);
     let existed = specs.values().any(|it| it.spec.is_some())
         || services.any(|it| !specs.contains_key(&it.spec.annotations.name));
-    (later.is_some() && existed).then_some(RollbackTarget::Specs(specs, versions))
+    Ok((later.is_some() && existed).then_some(RollbackTarget::Specs(specs, versions)))
+}
+
+fn incomplete(stack: &str) -> Status {
+    Status::failed_precondition(format!(
+        "cannot tell what to undo in stack {stack}: the history no longer has all of its last changes; \
+         deploy the earlier compose file, or add --revision with one from `swarm stack status --all {stack}`"
+    ))
+}
+
+/// The log index and the time of each service's last change that the history has dropped. The history drops
+/// an object's entries from the oldest on, so that change wrote the oldest spec that is still known.
+fn forgotten_changes(
+    view: &Snapshot,
+    history: &[HistoryEntry<'_>],
+    stack: &str,
+) -> Vec<(u64, Timestamp)> {
+    let mut oldest = BTreeMap::new();
+    for entry in history.iter().filter(|entry| matches!(entry.change.object, ObjectId::Service(_)))
+    {
+        oldest.insert(entry.change.object, &entry.change.before);
+    }
+    let mut forgotten = Vec::new();
+    for service in view.services_in(stack) {
+        if !oldest.contains_key(&ObjectId::Service(service.id))
+            && let Some(revision) = service.current_revision()
+        {
+            forgotten.push((revision.index, service.meta.wall_time(revision.created_at)));
+        }
+    }
+    for before in oldest.into_values() {
+        if let Ok(Object::Service(service)) = decode_object(before)
+            && service.spec.annotations.stack() == stack
+        {
+            forgotten.push((service.meta.spec_version, service.meta.wall_updated_at()));
+        }
+    }
+    forgotten
 }
 
 fn service_spec(encoded: &[u8]) -> Option<ServiceSpec> {
@@ -111,7 +169,7 @@ mod tests {
     #[tokio::test]
     async fn calls_of_one_deploy_are_undone_together_and_later_scaling_stays() {
         let mut world = World::new().await;
-        let target = |world: &World| rollback_target(&world.core.raft.snapshot(), "shop");
+        let target = |world: &World| rollback_target(&world.core.raft.snapshot(), "shop").unwrap();
         write(&mut world, true, "app", "1", 1).await;
         assert!(target(&world).is_none());
         for (name, version, replicas) in [("app", "2", 1), ("new", "2", 1), ("app", "2", 5)] {
@@ -127,5 +185,31 @@ mod tests {
             )
         });
         assert_eq!(earlier.collect::<Vec<_>>(), [(Some("1"), true), (None, false)]);
+    }
+
+    #[tokio::test]
+    async fn rollback_is_refused_after_a_flood_has_merged_or_dropped_the_deploy() {
+        for is_one_caller in [true, false] {
+            let mut world = World::new().await;
+            write(&mut world, true, "app", "1", 1).await;
+            write(&mut world, false, "app", "2", 1).await;
+            assert!(rollback_target(&world.core.raft.snapshot(), "shop").unwrap().is_some());
+            let app = Service::clone(world.core.raft.snapshot().service_by_name("app").unwrap());
+
+            for number in 0..70 {
+                let mut spec = app.spec.clone();
+                let text = format!("{number}{}", "a".repeat(1 << 18));
+                spec.annotations.labels.insert("text".to_owned(), text);
+                // Commands of `swarm` under many names hide Docker's deploy by dropping it.
+                let caller = if is_one_caller { "eve".to_owned() } else { format!("eve {number}") };
+                let run = (!is_one_caller).then(|| world.request());
+                let origin = Origin { caller, run, is_deployer: true, ..Origin::default() };
+                let update = Change::UpdateService(app.id, Box::new(spec));
+                world.change_all(vec![Change::Origin(Box::new(origin)), update]).await;
+            }
+
+            let refusal = rollback_target(&world.core.raft.snapshot(), "shop").err().unwrap();
+            assert!(refusal.message().contains("no longer has all"), "{refusal}");
+        }
     }
 }
