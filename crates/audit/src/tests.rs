@@ -197,9 +197,29 @@ async fn flood_keeps_the_earlier_entries_of_its_caller() {
 
         let all = on_disk(dir.path()).await.unwrap();
         assert_eq!(all.entries.first().unwrap().call, "Exec");
-        assert_eq!(all.entries.last().unwrap().call, "Last");
+        assert!(all.entries.iter().any(|it| it.call == "Last" && it.outcome == outcome.as_str()));
         let [deleted] = all.deleted.as_slice() else { panic!("{:?}", all.deleted) };
         assert_eq!(deleted.group, "user-eve+bursts");
+    }
+}
+
+#[tokio::test]
+async fn summary_of_a_flood_names_the_calls_that_it_has_displaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = Writer::new(Files::new(dir.path().to_owned(), SMALL), Arc::default());
+    let now = Instant::now();
+
+    for call in ["Fill"; 10].into_iter().chain(["Exec"]).chain(["Flood"; 200]) {
+        let entry = Entry { outcome: Outcome::Done, ..Entry::new(&user("eve"), call) };
+        writer.handle(accepted(entry), now);
+    }
+    writer.handle(Message::Flush(oneshot::channel().0), now);
+
+    let all = outcomes(&on_disk(dir.path()).await.unwrap());
+    assert!(!all.contains(&"Exec done".to_owned()), "{all:?}");
+    for (call, count) in [("Exec", 1), ("Flood", 200)] {
+        let summary = format!("{call} omitted calls in a burst within an hour: {count} done");
+        assert!(all.contains(&summary), "{all:?}");
     }
 }
 
@@ -218,7 +238,11 @@ async fn call_that_outlasts_a_burst_has_its_outcome_and_later_calls_are_regular(
     writer.handle(accepted(open), later);
     writer.handle(accepted(call("Next")), later);
 
-    assert_eq!(outcomes(&on_disk(dir.path()).await.unwrap())[10..], ["Long done", "Next started"]);
+    let summary = "Long omitted calls in a burst within an hour: 1 done";
+    assert_eq!(
+        outcomes(&on_disk(dir.path()).await.unwrap())[10..],
+        ["Long done", summary, "Next started"]
+    );
     let segments = files::list(dir.path()).unwrap();
     let regular = segments.iter().rfind(|it| it.group == "user-eve").unwrap();
     assert!(fs::read_to_string(&regular.path).unwrap().contains("Next"));

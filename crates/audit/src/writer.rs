@@ -8,7 +8,7 @@ use std::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::BACKLOG;
-use crate::bursts::{self, Allowance};
+use crate::bursts::{self, Allowance, Summaries};
 use crate::entry::Entry;
 use crate::files::Files;
 use crate::refusals::Refusals;
@@ -43,6 +43,7 @@ pub(crate) struct Writer {
     files: Files,
     refusals: BTreeMap<String, Refusals>,
     allowances: BTreeMap<String, Allowance>,
+    summaries: BTreeMap<String, Summaries>,
     lost: Arc<AtomicU64>,
     /// The calls that may run after the next sync.
     waiting: Vec<oneshot::Sender<bool>>,
@@ -54,6 +55,7 @@ impl Writer {
             files,
             refusals: BTreeMap::new(),
             allowances: BTreeMap::new(),
+            summaries: BTreeMap::new(),
             lost,
             waiting: Vec::new(),
         }
@@ -69,6 +71,7 @@ impl Writer {
             self.sync();
         }
         self.report_omitted(|_| true);
+        self.report_bursts(|_| true);
         self.sync();
     }
 
@@ -85,6 +88,8 @@ impl Writer {
         self.report_lost();
         self.report_omitted(|it| it.is_over(now));
         self.refusals.retain(|_, it| !it.is_over(now));
+        self.report_bursts(|summaries| summaries.is_over(now));
+        self.summaries.retain(|_, summaries| !summaries.is_over(now));
         match message {
             Message::Begin(line, reply) => {
                 if self.refusals.get(&line.group).is_some_and(Refusals::is_full) {
@@ -102,6 +107,7 @@ impl Writer {
             Message::Refused(line) => self.refuse(line, now),
             Message::Flush(reply) => {
                 self.report_omitted(|_| true);
+                self.report_bursts(|_| true);
                 let _ = reply.send(());
             }
         }
@@ -112,8 +118,22 @@ impl Writer {
             self.allowances.entry(line.group.clone()).or_insert_with(|| Allowance::new(now));
         if allowance.admit(&line.entry, self.files.file_bytes(), now) {
             self.write(&line.group, &line.entry);
-        } else {
-            self.write(&bursts::files_of(&line.group), &line.entry);
+            return;
+        }
+        self.write(&bursts::files_of(&line.group), &line.entry);
+        let summaries =
+            self.summaries.entry(line.group.clone()).or_insert_with(|| Summaries::new(now));
+        if let Some(summary) = summaries.count(&line.group, &line.entry) {
+            self.write(&bursts::summary_files_of(&line.group), &summary);
+        }
+    }
+
+    fn report_bursts(&mut self, is_due: impl Fn(&Summaries) -> bool) {
+        let due = self.summaries.iter_mut().filter(|(_, summaries)| is_due(summaries));
+        let due =
+            due.map(|(group, summaries)| (bursts::summary_files_of(group), summaries.report()));
+        for (files, entries) in Vec::from_iter(due) {
+            entries.iter().for_each(|entry| self.write(&files, entry));
         }
     }
 
