@@ -87,7 +87,10 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
             "cannot write a backup to a terminal: redirect the output, or name a file"
         );
         let passphrase = new_passphrase(&args.key, out)?;
-        return write(io::stdout().lock(), &passphrase, client).await.map(drop);
+        return out
+            .during("saving the cluster", write(io::stdout().lock(), &passphrase, client))
+            .await
+            .map(drop);
     }
     let name = file.display();
     ensure!(!file.exists(), "{name} exists already: remove it, or name another file");
@@ -97,7 +100,9 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
     // Only its owner can read it, and it is removed when this fails.
     let unfinished = NamedTempFile::with_prefix_in(".swarm-backup-", folder)
         .with_context(|| format!("create a file in {}", folder.display()))?;
-    let mut unfinished = write(BufWriter::new(unfinished), &passphrase, client).await?;
+    let mut unfinished = out
+        .during("saving the cluster", write(BufWriter::new(unfinished), &passphrase, client))
+        .await?;
     let persist = || {
         unfinished.flush()?;
         let unfinished = unfinished.into_inner().map_err(io::IntoInnerError::into_error)?;

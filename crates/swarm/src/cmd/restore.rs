@@ -179,7 +179,8 @@ async fn from_repository(
     let wanted = wanted.or(earlier.as_ref().map(|it| it.backup.as_str()));
     let status = if earlier.is_some() { client.cluster().await?.backup } else { None };
     let last_saved = status.map(|it| it.snapshot).unwrap_or_default();
-    let (snapshot, newest) = source.choose(wanted, &last_saved).await?;
+    let (snapshot, newest) =
+        out.during("reading the snapshots", source.choose(wanted, &last_saved)).await?;
     let root = source.root();
     let id = snapshot.id.as_str();
     let (point, images) = match earlier {
@@ -189,7 +190,8 @@ async fn from_repository(
         None => {
             let name = describe(&snapshot);
             out.note(format_args!("Restoring the cluster from {name}."));
-            let mut backup = unlock(args, source.download(id).await?, &name, out)?;
+            let sealed = out.during("downloading the backup", source.download(id)).await?;
+            let mut backup = unlock(args, sealed, &name, out)?;
             // Images come first: a task without its image would use up its attempts.
             let images = images::load(root, id, &newest, client, out).await;
             let next = || backup.chunk().map_err(io::Error::other);

@@ -63,7 +63,8 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     if args.encrypt_networks == Some(true) {
         encryption::require_probe(client, out).await?;
     }
-    let warnings = client.update_cluster(&cluster, &spec).await?;
+    let warnings =
+        out.during("applying the settings", client.update_cluster(&cluster, &spec)).await?;
     warnings.iter().for_each(|warning| out.warn(warning));
     args.flags.warnings().into_iter().for_each(|warning| out.warn(warning));
     if !args.backup.take_over || spec != cluster.spec {

@@ -1,7 +1,8 @@
 //! The only place that prints. Results go to stdout, everything else to stderr.
 //!
 //! [`format`] chooses the output format, [`list`] applies it to rows, [`columns`] aligns tables.
-//! [`progress`] redraws lines on a terminal. [`flags`] has the flags that a command can declare.
+//! [`progress`] redraws lines on a terminal, and [`meter`] paces them during a wait. [`flags`] has
+//! the flags that a command can declare.
 //!
 //! A deploy with `--format json` prints only [`events`] to stdout. All its text then goes to stderr.
 //!
@@ -14,6 +15,7 @@ mod events;
 mod flags;
 mod format;
 mod list;
+mod meter;
 mod progress;
 mod stdout;
 
@@ -33,6 +35,7 @@ pub(crate) use flags::{
 };
 pub(crate) use format::{Defaults, Format, config_path};
 pub(crate) use list::{List, ListKind, Row};
+pub(crate) use meter::{Meter, with_ticks};
 pub(crate) use progress::bar;
 
 use crate::terminal;
@@ -195,6 +198,12 @@ impl Printer {
         let out = self.out();
         out.write_all(bytes)?;
         out.flush()
+    }
+
+    /// As [`Self::bytes`], for an archive. No terminal shows it, so the progress stays in place.
+    pub(crate) fn archive_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.out.write_all(bytes)?;
+        self.out.flush()
     }
 
     /// Prints a part of a remote command's error output unchanged.

@@ -15,7 +15,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     client.request_backup().await?;
-    let backup = wait_until(|it| !it.is_requested, STATE_TIMEOUT, client).await?;
+    let backup = out
+        .during("saving the cluster", wait_until(|it| !it.is_requested, STATE_TIMEOUT, client))
+        .await?;
     if let Some(failure) = backup.failure {
         anyhow::bail!(Fault::from(failure).with_advice());
     }
@@ -27,7 +29,9 @@ pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<(
 
 /// Only warns, because the state is saved.
 pub(in crate::cmd) async fn wait_for_images(client: &Client, out: &mut Printer) {
-    let ended = wait_until(|it| it.images.is_some(), IMAGES_TIMEOUT, client).await;
+    let ended = out
+        .during("saving the images", wait_until(|it| it.images.is_some(), IMAGES_TIMEOUT, client))
+        .await;
     match ended.map(|it| it.images.and_then(|it| it.fault)) {
         Ok(None) => {}
         Ok(Some(fault)) => out.warn(Fault::from(fault).with_advice()),

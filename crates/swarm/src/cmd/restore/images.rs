@@ -44,7 +44,10 @@ pub(super) async fn load(
         let Some(pinned) = snapshot.images.iter().find(|it| it.contains('@')) else { continue };
         if !present.contains(pinned) {
             out.note(format_args!("Restoring image {image}."));
-            if let Err(error) = load_one(&repository, snapshot, pinned, client).await {
+            if let Err(error) = out
+                .during("loading the image", load_one(&repository, snapshot, pinned, client))
+                .await
+            {
                 failed.push(format!("image {image}: {error:#}"));
                 continue;
             }

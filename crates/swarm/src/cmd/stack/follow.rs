@@ -2,8 +2,6 @@
 //!
 //! The managers judge the deployment. The exit code is 0 only if it has completed.
 
-use std::time::Duration;
-
 use swarm_client::deployment_report::{result, table};
 use swarm_client::{Client, StackError};
 use swarm_types::notice::{Notice, Notices};
@@ -19,9 +17,6 @@ use crate::cmd::service::wait::Wait;
 use crate::cmd::{route, waiting};
 use crate::credentials;
 use crate::output::{Event, Printer};
-
-/// How long the command waits for the tasks of removed services before it says so.
-const SILENT_WAIT: Duration = Duration::from_secs(3);
 
 /// Waits until the deployment that this command has started has ended, unless `--detach` is given.
 ///
@@ -101,18 +96,11 @@ async fn await_removed_services(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let mut ending = client.await_removed_services(stack);
-    let mut is_silent = true;
-    let ended = loop {
-        tokio::select! {
-            ended = &mut ending => break ended,
-            () = tokio::time::sleep(SILENT_WAIT), if is_silent => {
-                out.note("Waiting for the tasks of the removed services to stop.");
-                is_silent = false;
-            }
-            after = wait.timeout.over() => anyhow::bail!("tasks of removed services still run after {after}"),
-            _ = tokio::signal::ctrl_c() => anyhow::bail!("stopped waiting; the removed services still stop"),
-        }
+    let ending = client.await_removed_services(stack);
+    let ended = tokio::select! {
+        ended = out.during("waiting for the tasks of the removed services to stop", ending) => ended,
+        after = wait.timeout.over() => anyhow::bail!("tasks of removed services still run after {after}"),
+        _ = tokio::signal::ctrl_c() => anyhow::bail!("stopped waiting; the removed services still stop"),
     };
     if let Err(StackError::StillRunning { seconds, tasks }) = &ended {
         out.warn(format_args!(

@@ -109,11 +109,13 @@ impl ForkArgs {
             }
             return Ok(choice);
         } else {
-            let taken = client.snapshot_stack(source).await?;
+            let taken = out.during("taking a restore point", client.snapshot_stack(source)).await?;
             out.warn_once(&taken.warnings);
             Target::Id(taken.id.to_string())
         };
-        Ok(client.choose_states(&subject, &target, None).await?)
+        Ok(out
+            .during("reading the snapshots", client.choose_states(&subject, &target, None))
+            .await?)
     }
 }
 

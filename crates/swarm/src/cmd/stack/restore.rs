@@ -71,7 +71,8 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
     let stack = folder::stack_or_default(args.stack)?;
     let at = args.at.map(|it| Target::At(it.at(Timestamp::now())));
     let target = at.or(args.snapshot.map(Target::Id)).context("add --at or --snapshot")?;
-    let plan = args.flags.plan(&stack, &target, client).await?;
+    let plan =
+        out.during("reading the snapshots", args.flags.plan(&stack, &target, client)).await?;
     args.flags.carry_out(&plan, args.wait, client, out).await
 }
 

@@ -2,11 +2,13 @@
 //!
 //! Prints a line for each removed object. Returns when all tasks have ended.
 
+use std::sync::{Mutex, PoisonError};
+
 use swarm_client::{Client, StackRemoval, StackStep};
 
 use super::name;
 use crate::cmd::waiting::Timeout;
-use crate::output::Printer;
+use crate::output::{Meter, Printer, with_ticks};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Rm {
@@ -40,7 +42,14 @@ pub(crate) async fn remove(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    match client.remove_stack(stack, how, |step| show(&step, out)).await {
+    // The steps and the meter take turns at the output.
+    let shared = Mutex::new(&mut *out);
+    let printer = || shared.lock().unwrap_or_else(PoisonError::into_inner);
+    let removal = client.remove_stack(stack, how, |step| show(&step, &mut printer()));
+    let mut meter = Meter::delayed();
+    let tick = || meter.show(vec!["waiting for the tasks to stop".to_owned()], &mut printer());
+    let removed = with_ticks(removal, tick).await;
+    match removed {
         Ok(true) => {
             super::fork::note_volumes(stack, client, out).await;
             Ok(())

@@ -52,7 +52,8 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     let deadline = args.deadline.progress_deadline;
     if args.data {
         let target = Target::BeforeRelease(args.revision);
-        let mut plan = args.restore.plan(stack, &target, client).await?;
+        let mut plan =
+            out.during("reading the snapshots", args.restore.plan(stack, &target, client)).await?;
         plan.request.progress_deadline = deadline;
         return args.restore.carry_out(&plan, args.wait, client, out).await;
     }

@@ -29,7 +29,7 @@ pub(crate) struct Snapshots {
 pub(crate) async fn run(args: Snapshots, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let subject = Subject::Stack(folder::stack_or_default(args.stack)?);
     let backups = if args.no_backups { Backups::Skip } else { Backups::Read };
-    let found = client.timeline(&subject, backups).await?;
+    let found = out.during("reading the snapshots", client.timeline(&subject, backups)).await?;
     timeline::report_gaps(&found, out)?;
     for name in found.outside_volumes() {
         out.warn(format_args!(

@@ -32,7 +32,8 @@ pub(crate) async fn run(args: Stop, client: &Client, out: &mut Printer) -> anyho
         out.note(format_args!("Stack {stack} is stopping: see `swarm stack ps {stack}`"));
         return Ok(());
     }
-    for task in client.await_stop(stack, args.wait.timeout.left()).await? {
+    let stopped = client.await_stop(stack, args.wait.timeout.left());
+    for task in out.during("waiting for the tasks to stop", stopped).await? {
         out.warn(format_args!(
             "task {} may run until its node, which is down, returns",
             task.name()

@@ -53,7 +53,9 @@ impl BackupFlags {
 
 /// Makes the swarm the owner of its backup repository.
 pub(crate) async fn take_over(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    client.take_over_repository().await.context("cannot take the backup repository over")?;
+    out.during("claiming the repository", client.take_over_repository())
+        .await
+        .context("cannot take the backup repository over")?;
     out.note("This cluster now owns the backup repository. No other cluster can save there.");
     Ok(())
 }
@@ -68,7 +70,9 @@ pub(super) async fn report_setup(
     out.line(format_args!("    the address     {}", config.repository))?;
     out.line(format_args!("    the env file    the content of secret {}", config.secret))?;
     out.line("    the backup key  save it now: swarm backup-key backup.key\n")?;
-    let saved = tokio::time::timeout(BACKUP_TIMEOUT, first_backup(client)).await;
+    let saved = out
+        .during("saving the cluster", tokio::time::timeout(BACKUP_TIMEOUT, first_backup(client)))
+        .await;
     let snapshot =
         saved.context("the first backup has not finished: `swarm info` shows its result")?;
     let snapshot = snapshot.context("the settings are stored, but no backup was saved")?;

@@ -20,9 +20,8 @@ use tokio::sync::watch;
 
 use super::change::holder;
 use super::operation::{Wait, interrupted};
-use super::report::Meter;
 use super::target::{self, IfDown};
-use crate::output::Printer;
+use crate::output::{Meter, Printer};
 use crate::prompt;
 use crate::view::volumes::{ClusterVolumes, state};
 
@@ -88,24 +87,37 @@ pub(super) async fn export(
 ) -> anyhow::Result<()> {
     let name = args.volume.as_str();
     let failed = || format!("export of volume {name} failed");
+    let preparing = format!("export of volume {name}: taking a snapshot");
     let Some(path) = &args.output else {
         ensure!(
             !io::stdout().is_terminal(),
             "cannot write an archive to a terminal: redirect the output, or add -o FILE"
         );
-        let mut tar = open(args, client).await.with_context(failed)?;
-        while let Some(bytes) = tar.try_next().await.with_context(failed)? {
-            out.bytes(&bytes)?;
+        let mut tar = out.during(&preparing, open(args, client)).await.with_context(failed)?;
+        let mut meter = Meter::delayed();
+        let mut total = 0;
+        while let Some(bytes) =
+            meter.until(tar.try_next(), || exported(name, total), out).await.with_context(failed)?
+        {
+            out.archive_bytes(&bytes)?;
+            total += bytes.len() as u64;
         }
         return Ok(());
     };
     ensure!(!path.exists(), "{} exists already: remove it, or name another file", path.display());
-    let write = async { save(name, open(args, client).await?, path, out).await };
+    let write = async {
+        let tar = out.during(&preparing, open(args, client)).await?;
+        save(name, tar, path, out).await
+    };
     tokio::select! {
         written = write => written.with_context(failed),
         // The default handler would leave the temporary file.
         _ = tokio::signal::ctrl_c() => Err(interrupted(format!("{}: interrupted", failed()))),
     }
+}
+
+fn exported(name: &str, bytes: u64) -> String {
+    format!("export of volume {name}: {}", decimal_size(bytes))
 }
 
 async fn open(args: &Export, client: &Client) -> anyhow::Result<Tar> {
@@ -162,19 +174,17 @@ async fn save(name: &str, mut tar: Tar, path: &Path, out: &mut Printer) -> anyho
     let folder = folder.unwrap_or(Path::new("."));
     let mut file = NamedTempFile::with_prefix_in(".swarm-export-", folder)
         .with_context(|| format!("create a file in {}", folder.display()))?;
-    let mut meter = Meter::default();
+    let mut meter = Meter::delayed();
     let mut total = 0;
-    let line = |total| format!("export of volume {name}: {}", decimal_size(total));
     let write = || format!("write {}", path.display());
-    while let Some(bytes) = tar.try_next().await? {
+    while let Some(bytes) = meter.until(tar.try_next(), || exported(name, total), out).await? {
         file.write_all(&bytes).with_context(write)?;
         total += bytes.len() as u64;
-        meter.show(line(total), out);
     }
     file.as_file().sync_all().with_context(write)?;
     file.persist_noclobber(path).map_err(|it| it.error).with_context(write)?;
     std::fs::File::open(folder).and_then(|it| it.sync_all()).with_context(write)?;
-    out.progress(vec![line(total)]);
+    out.progress(vec![exported(name, total)]);
     Ok(())
 }
 
@@ -290,17 +300,11 @@ async fn upload(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<Imported> {
-    let (sender, mut sent) = watch::channel(0);
-    let mut meter = Meter::default();
-    let line = |sent| format!("import of volume {name}: {}", decimal_size(sent));
-    let mut call = client.import_volume(node, name, tar, top_folder, sender);
-    let imported = loop {
-        tokio::select! {
-            imported = &mut call => break imported?,
-            Ok(()) = sent.changed() => meter.show(line(*sent.borrow()), out),
-        }
-    };
-    out.progress(vec![line(*sent.borrow())]);
+    let (sender, sent) = watch::channel(0);
+    let line = || format!("import of volume {name}: {}", decimal_size(*sent.borrow()));
+    let call = client.import_volume(node, name, tar, top_folder, sender);
+    let imported = Meter::delayed().until(call, line, out).await?;
+    out.progress(vec![line()]);
     Ok(imported)
 }
 

@@ -13,10 +13,10 @@ use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::{Operation, OperationKind, OperationOutcome};
 use tokio::time::{Instant, sleep};
 
-use super::report::{self, Meter};
+use super::report;
 use super::switch::{self, Until};
 use crate::cmd::waiting::Timeout;
-use crate::output::Printer;
+use crate::output::{Meter, Printer};
 
 /// How long the command waits for a conversion to start, while no other operation delays it. It then only warns.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
@@ -156,7 +156,7 @@ async fn await_end(
             phases = current;
             meter = Meter::default();
         }
-        meter.show_all(lines, out);
+        meter.show(lines, out);
         sleep(POLL_INTERVAL).await;
     }
 }

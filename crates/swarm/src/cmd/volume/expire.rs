@@ -51,7 +51,7 @@ pub(super) async fn run(args: &Expire, client: &Client, out: &mut Printer) -> an
         Err(error) => return Err(error.into()),
     }
     let mut snapshot = args.snapshots.clone();
-    let all = client.volume_snapshots(node, name, None).await;
+    let all = out.during("reading the snapshots", client.volume_snapshots(node, name, None)).await;
     let all = all.map_err(|error| target::not_a_backup(&timeline, &snapshot, error))?;
     if let Some(newest) = all.last().filter(|_| snapshot == "latest") {
         snapshot.clone_from(&newest.id);

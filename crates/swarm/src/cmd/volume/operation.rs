@@ -10,9 +10,9 @@ use swarm_client::{
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 
 use super::change::{find, holder, print};
-use super::report::{self, Meter};
+use super::report;
 use super::switch::{self, Until};
-use crate::output::{Exit, Printer};
+use crate::output::{Exit, Meter, Printer};
 
 /// Exit code after Ctrl-C, the same as for a program killed by SIGINT.
 const INTERRUPTED: u8 = 130;
@@ -223,7 +223,7 @@ pub(crate) async fn follow(
         if phase.replace(operation.phase) != Some(operation.phase) {
             meter = Meter::default();
         }
-        meter.show(format!("{what}: {}", report::progress(operation)), out);
+        meter.show(vec![format!("{what}: {}", report::progress(operation))], out);
     };
     let ended = tokio::select! {
         ended = client.follow_volume_operation(started.id, show) => ended,

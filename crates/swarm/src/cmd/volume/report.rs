@@ -1,7 +1,7 @@
 //! The progress and the result of an operation on a volume, as text.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swarm_client::{ClusterVolume, EndedOperation, VolumeOperation};
 use swarm_types::Node;
@@ -9,33 +9,6 @@ use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, OperationProgress,
 };
 use swarm_types::text::{decimal_size, format_duration, short_id};
-
-use crate::output::Printer;
-
-/// Time between two lines of progress on a terminal.
-const TERMINAL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time between two lines of progress on other outputs, which keep every line.
-const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Limits how often progress is shown.
-#[derive(Default)]
-pub(super) struct Meter {
-    last_printed: Option<Instant>,
-}
-
-impl Meter {
-    pub(super) fn show(&mut self, line: String, out: &mut Printer) {
-        self.show_all(vec![line], out);
-    }
-
-    pub(super) fn show_all(&mut self, lines: Vec<String>, out: &mut Printer) {
-        let interval = out.terminal().map_or(PLAIN_INTERVAL, |_| TERMINAL_INTERVAL);
-        if self.last_printed.is_none_or(|at| at.elapsed() >= interval) {
-            self.last_printed = Some(Instant::now());
-            out.progress(lines);
-        }
-    }
-}
 
 /// Such as `move of volume pg`.
 pub(super) fn subject(wanted: &VolumeOperation) -> String {

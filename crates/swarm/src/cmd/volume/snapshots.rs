@@ -97,7 +97,12 @@ pub(super) async fn run(
         None if args.no_backups => Backups::Skip,
         None => Backups::Read,
     };
-    let found = client.timeline(&Subject::Volume(args.volume.clone()), backups).await?;
+    let found = out
+        .during(
+            "reading the snapshots",
+            client.timeline(&Subject::Volume(args.volume.clone()), backups),
+        )
+        .await?;
     timeline::report_gaps(&found, out)?;
     out.list(&timeline::of_volume(&found.states, Timestamp::now()))
 }
@@ -188,11 +193,17 @@ impl Restore {
             None => None,
         };
         let mut choice = if let Some(at) = self.at {
-            client.choose_states(&subject, &Target::At(at.at(Timestamp::now())), node).await?
+            out.during(
+                "reading the snapshots",
+                client.choose_states(&subject, &Target::At(at.at(Timestamp::now())), node),
+            )
+            .await?
         } else {
             let local = client.timeline(&subject, Backups::Skip).await?;
             if matches!(local.find(&self.snapshot), Err(RestoreError::NoSuchId { .. })) {
-                return self.backup(&local, cluster, client).await;
+                return out
+                    .during("reading the snapshots", self.backup(&local, cluster, client))
+                    .await;
             }
             local.choose(&Target::Id(self.snapshot.clone()), node)?
         };

@@ -57,7 +57,7 @@ fn save_and_lose(dir: &str) -> String {
     });
     fs::remove_file(format!("{dir}/images")).unwrap();
     let saved = run(&node, "backup");
-    assert_eq!(saved.stderr, "", "{saved}");
+    assert!(saved.stderr.lines().all(|line| line.starts_with("saving the ")), "{saved}");
     assert!(saved.stdout.contains("no volume data"), "{saved}");
     let count = || fs::read_dir(format!("{dir}/cluster/snapshots")).unwrap().count();
     let before = count();
