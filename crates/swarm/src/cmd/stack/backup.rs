@@ -1,4 +1,4 @@
-//! `swarm stack backup STACK`
+//! `swarm stack backup [STACK]`
 //!
 //! Saves all volumes of a stack as of one instant, and prints each one's snapshot.
 
@@ -6,6 +6,7 @@ use swarm_client::{Client, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
 
 use super::name;
+use crate::cmd::folder;
 use crate::cmd::volume::operation::Wait;
 use crate::output::Printer;
 
@@ -23,11 +24,13 @@ pub(crate) struct Backup {
     force: bool,
     #[command(flatten)]
     wait: Wait,
+    /// [default: the stack of this folder's compose file]
     #[arg(value_parser = name)]
-    stack: String,
+    stack: Option<String>,
 }
 
 pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let wanted = VolumeOperation::of_stack(OperationKind::Backup, &args.stack);
+    let stack = folder::stack_or_default(args.stack)?;
+    let wanted = VolumeOperation::of_stack(OperationKind::Backup, &stack);
     args.wait.run(client, &VolumeOperation { force: args.force, ..wanted }, out).await
 }
