@@ -9,6 +9,7 @@ use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::problem::{Incident, Problem, Severity, Subject};
 use swarm_types::spec::service::FailureAction;
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
 
@@ -117,6 +118,13 @@ pub(crate) struct Submitted {
     outcome: DeployOutcome,
     /// All volumes from before it.
     volumes: Vec<ClusterVolume>,
+    /// Whether the stack had a route with a certificate from the cluster before it.
+    had_internal_route: bool,
+}
+
+/// Whether the cluster signs the certificate of one of the service's routes.
+fn has_internal_route(spec: &ServiceSpec) -> bool {
+    spec.routes().iter().any(|route| route.host.is_internal() && route.certificate.is_none())
 }
 
 /// Prints the plan, submits the stack, and prints the changes. If the stack changes between a confirmed
@@ -136,7 +144,9 @@ pub(crate) async fn submit(
         if let Some(mut outcome) = write(stack, options, &plan, mode, timeout, client, out).await? {
             outcome.warnings.retain(|it| !plan.outcome.warnings.contains(it));
             print_changes(&outcome, out);
-            return Ok(Submitted { outcome, volumes });
+            let had_internal_route =
+                plan.present.iter().any(|service| has_internal_route(&service.spec));
+            return Ok(Submitted { outcome, volumes, had_internal_route });
         }
         out.warn(format_args!("This plan for stack {} is out of date.", stack.name));
     }
@@ -203,7 +213,14 @@ pub(crate) async fn conclude(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    conclude_release(stack, &submitted.outcome, wait, client, out).await?;
+    let released = conclude_release(stack, &submitted.outcome, wait, client, out).await;
+    // A failed deploy may stay in place, and the next one would then say nothing.
+    if !submitted.had_internal_route
+        && stack.services.iter().any(|service| has_internal_route(&service.spec))
+    {
+        out.note("Clients must trust the root certificate that `swarm ca --https` prints.");
+    }
+    released?;
     if wait.detach {
         return Ok(());
     }

@@ -5,7 +5,6 @@
 use swarm_client::deployment_report::{result, table};
 use swarm_client::{Client, StackError};
 use swarm_types::notice::{Notice, Notices};
-use swarm_types::object::certificate::CertificateSource;
 use swarm_types::object::deployment::{
     DeployAction, DeploymentState, DeploymentView, ReleaseStage,
 };
@@ -130,9 +129,6 @@ pub(super) async fn await_routes(
         if !out.quiet() {
             out.line(format_args!("{service:<width$}   {address}"))?;
         }
-    }
-    if routes.iter().any(|it| it.issuer == Some(CertificateSource::Internal)) {
-        out.note("Clients must trust the root certificate that `swarm ca --https` prints.");
     }
     Ok(())
 }
