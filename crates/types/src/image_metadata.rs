@@ -24,6 +24,30 @@ const MAX_PORTS: usize = 8;
 /// Longest start period with which an image can postpone deadlines and alerts.
 const MAX_START_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
+/// The ports that the images of well-known databases and brokers expose. Images that are built on them, such as
+/// `postgis/postgis`, inherit the port but not the name.
+const DATABASE_PORTS: [u16; 19] = [
+    1433,  // SQL Server
+    1521,  // Oracle
+    2181,  // ZooKeeper
+    2379,  // etcd
+    3306,  // MariaDB, MySQL
+    4222,  // NATS
+    5432,  // PostgreSQL
+    5672,  // RabbitMQ
+    5984,  // CouchDB
+    6379,  // Redis, Valkey
+    7687,  // Neo4j
+    8086,  // InfluxDB
+    8123,  // ClickHouse
+    9042,  // Cassandra
+    9090,  // Prometheus
+    9092,  // Kafka
+    9200,  // Elasticsearch, OpenSearch
+    26257, // CockroachDB
+    27017, // MongoDB
+];
+
 /// The parts of an image's configuration that plans depend on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImageMetadata {
@@ -58,6 +82,12 @@ impl ImageMetadata {
         let ports = BTreeSet::from_iter(self.ports).into_iter().take(MAX_PORTS).collect();
         let start_period = self.start_period.min(MAX_START_PERIOD);
         Self { volumes: volumes.collect(), ports, start_period, ..self }
+    }
+
+    /// Whether it exposes the port of a well-known database or broker.
+    #[must_use]
+    pub fn is_database(&self) -> bool {
+        self.ports.iter().any(|port| DATABASE_PORTS.contains(port))
     }
 
     /// Whether a mount target is a `VOLUME` of the image, or is inside one. Databases declare their data that

@@ -13,30 +13,6 @@ use swarm_types::spec::container::ContainerSpec;
 
 use crate::known_image::known_image;
 
-/// The ports that the images of well-known databases and brokers expose. Images that are built on them, such as
-/// `postgis/postgis`, inherit the port but not the name.
-const DATABASE_PORTS: [u16; 19] = [
-    1433,  // SQL Server
-    1521,  // Oracle
-    2181,  // ZooKeeper
-    2379,  // etcd
-    3306,  // MariaDB, MySQL
-    4222,  // NATS
-    5432,  // PostgreSQL
-    5672,  // RabbitMQ
-    5984,  // CouchDB
-    6379,  // Redis, Valkey
-    7687,  // Neo4j
-    8086,  // InfluxDB
-    8123,  // ClickHouse
-    9042,  // Cassandra
-    9090,  // Prometheus
-    9092,  // Kafka
-    9200,  // Elasticsearch, OpenSearch
-    26257, // CockroachDB
-    27017, // MongoDB
-];
-
 /// What a service runs, as a key for an index. Services of two stacks run the same program if they have one
 /// of these in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +83,7 @@ pub(super) fn is_same_server(
     if command_line(one) != command_line(other) {
         return false;
     }
-    if !image.ports.iter().any(|it| DATABASE_PORTS.contains(it)) {
+    if !image.is_database() {
         // A tag or a variable often chooses an application's role, as in Mautic, Weblate and LibreNMS.
         return one.spec.image() == other.spec.image() && environment(one) == environment(other);
     }

@@ -1,6 +1,7 @@
 //! `swarm stack`: groups of services that compose files describe.
 
 mod backup;
+mod clients;
 mod config;
 mod deploy;
 mod diff;

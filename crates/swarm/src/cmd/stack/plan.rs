@@ -8,6 +8,7 @@ use swarm_types::Service;
 use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
+use super::clients::has_clients;
 use crate::flags::show_values::ShowValues;
 use crate::output::{Event, Printer};
 use crate::prompt;
@@ -126,7 +127,10 @@ impl Plan {
     }
 
     fn question(&self) -> Option<String> {
-        let interrupts = !self.data(DataEffectKind::Interrupted).is_empty();
+        let interrupts = self.outcome.data_effects.iter().any(|effect| {
+            effect.kind == DataEffectKind::Interrupted
+                && has_clients(&effect.service, &self.present)
+        });
         let interruption = interrupts.then(|| "stops a service with data".to_owned());
         let harms = Vec::from_iter(interruption.into_iter().chain(self.losses()));
         (!harms.is_empty()).then(|| format!("This deploy {}.", harms.join(", and ")))
