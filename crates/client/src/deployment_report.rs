@@ -93,7 +93,7 @@ pub fn failures(deployment: &DeploymentView) -> Vec<String> {
     }
     if deployment.offers_data_rollback {
         lines.push(format!(
-            "to return code and data to before this release, run `swarm stack rollback --data {}`",
+            "if this release has damaged the data, set aside all writes since it began with `swarm stack rollback --data {}`",
             rollback_arguments(&deployment.stack, deployment.revision.saturating_sub(1))
         ));
     }

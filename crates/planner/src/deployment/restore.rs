@@ -11,6 +11,7 @@ use swarm_types::fault::OperationWarning;
 use swarm_types::fork::ForkRequest;
 use swarm_types::history::StackRevision;
 use swarm_types::image::distinctive;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, RolloutState,
 };
@@ -26,7 +27,9 @@ use swarm_types::{
 
 use super::release::Release;
 use super::rollback::{Resolved, draft_resolved, earlier_spec};
+use super::rollback_rules::keeps_image;
 use super::{DeployError, DeployPlan, DeploymentOrigin, service_of};
+use crate::known_image::known_image;
 use crate::one_shot::is_undone;
 use crate::plan_builder::PlanBuilder;
 use crate::review::conflicts::ConflictPolicy;
@@ -339,17 +342,18 @@ impl<'v> Moment<'v> {
     }
 }
 
-/// Whether the stack's newest release has failed after it may have changed data that has a restore point.
+/// Whether the stack's newest release has failed after it may have damaged data that has a restore point.
 pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> bool {
     let status = &deployment.status;
     let has_migrated = status.services.iter().any(|it| it.is_irreversible);
-    let has_new_image = deployment.services.iter().any(|entry| {
-        let specs = entry.spec.as_ref().zip(entry.before.as_ref());
-        specs.is_some_and(|(new, old)| !is_same_image(new.image(), old.image()))
-    });
+    let has_rewritten = || {
+        deployment
+            .entries()
+            .any(|(entry, progress)| may_have_damaged(view, deployment, entry, progress.state))
+    };
     let may_have_written = match status.state {
         DeploymentState::RolledBack | DeploymentState::NotRolledBack | DeploymentState::Failed => {
-            has_migrated || has_new_image
+            has_migrated || has_rewritten()
         }
         _ => false,
     };
@@ -364,4 +368,24 @@ pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> 
         && !deployment.is_rollback
         && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id)
         && view.volumes().any(|it| it.stack == deployment.stack() && has_point(it))
+}
+
+/// Whether the service's new image has written to its volume, and that may be more than ordinary work.
+fn may_have_damaged(
+    view: &Snapshot,
+    deployment: &Deployment,
+    entry: &DeployedService,
+    state: RolloutState,
+) -> bool {
+    let Some(service) = view.service_by_name(&entry.name) else { return false };
+    if state != RolloutState::Retained && keeps_image(view, entry, service).is_none() {
+        return false;
+    }
+    // A new version of a database may convert its files, even if it is healthy.
+    if known_image(view, service.id, &service.spec.task).is_some_and(ImageMetadata::is_database) {
+        return true;
+    }
+    // What a healthy worker has written belongs to its users. A failure without a service may be this one's.
+    let mut causes = deployment.status.failures.iter().filter(|failure| !failure.is_of_rollback);
+    causes.any(|failure| failure.service == entry.name || failure.service.is_empty())
 }

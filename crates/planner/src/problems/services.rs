@@ -379,7 +379,10 @@ fn failed_deployment(
     let target = || rollback_arguments(stack, previous::before_failure(view, deployment));
     let advice = if offers_data_rollback(view, deployment) {
         let before = rollback_arguments(stack, revision.checked_sub(1).filter(|it| *it > 0));
-        format!("deploy a fix, or return code and data with `swarm stack rollback --data {before}`")
+        format!(
+            "deploy a fix; or, if the release has damaged the data, set aside all writes since it began \
+             with `swarm stack rollback --data {before}`"
+        )
     } else if status.state == DeploymentState::RolledBack
         || deployment.is_first
         || deployment.is_rollback

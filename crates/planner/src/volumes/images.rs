@@ -251,7 +251,10 @@ pub(crate) fn return_warning(
     let advice = match volume.activity.last_backup {
         _ if !stack.is_empty() && period(view, volume).is_some() => {
             let target = rollback_arguments(stack, revision_with_image(view, stack, earlier));
-            format!(": `swarm stack rollback --data {target}` returns code and data together")
+            format!(
+                ": if the service cannot read that, `swarm stack rollback --data {target}` returns the data \
+                 too, and sets aside all later writes"
+            )
         }
         Some(_) => format!(
             ": if the service cannot read that, restore a backup with `swarm volume restore \

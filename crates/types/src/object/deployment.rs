@@ -441,7 +441,7 @@ pub struct DeploymentView {
     /// Services of the stack that were created, changed or removed since, by name. Scaling, forced
     /// restarts and rotations do not count. Empty unless the deployment has completed.
     pub drifted_services: Vec<String>,
-    /// It has failed after it may have changed data, and `swarm stack rollback --data` can undo that.
+    /// It has failed after it may have damaged data, and `swarm stack rollback --data` can undo that.
     pub offers_data_rollback: bool,
     /// Services of the stack that are stopped now, by name. Empty unless the deployment is the newest.
     pub stopped_services: Vec<String>,

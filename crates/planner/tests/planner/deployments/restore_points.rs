@@ -127,8 +127,10 @@ fn plan_warns_of_a_missing_restore_point_only_before_the_conversion() {
 
 #[test]
 fn failed_release_offers_a_restore_point_that_is_not_of_one_instant() {
-    let mut rig = deployed(&web("web:1"));
-    rig.submit(&web("crash:2"), DeployOptions::default());
+    let mode = MIGRATION_MODES[0];
+    let mut rig = deployed(&migrating(mode, 1));
+    let next = with_database(with_migration(mode, "crash:2", "app:2"), Some("24h"));
+    rig.submit(&next, DeployOptions::default());
     rig.world.settle();
 
     while let Some(Operation { phase, .. }) = point(&rig) {

@@ -227,6 +227,24 @@ fn failed_release_offers_the_rollback_and_its_state_can_return() {
 }
 
 #[test]
+fn crash_beside_a_healthy_writer_gets_the_plain_rollback() {
+    for (worker, state) in [("db:1", RolledBack), ("db:2", NotRolledBack)] {
+        let without_migration = |app, worker| {
+            let mut stack = files(MODE, ["m:1-ends", app, worker]);
+            stack.services.retain(|service| service.spec.annotations.name != "migrate");
+            stack.services[0].spec.depends_on.clear();
+            stack
+        };
+        let (mut rig, _) = deployed(&without_migration("app:1", "db:1"));
+
+        assert_eq!(release(&mut rig, &without_migration("app:crash", worker)), state);
+
+        let advice = format!("{:?}", rig.world.problems());
+        assert!(!rig.newest().offers_data_rollback && !advice.contains("--data"), "{advice}");
+    }
+}
+
+#[test]
 fn undone_migration_is_not_a_problem_and_no_advice_repeats_it() {
     let (mut rig, saved) = deployed(&first(MODE));
     release(&mut rig, &files(MODE, ["m:crash", "app:2", "db:1"]));
