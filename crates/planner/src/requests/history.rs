@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarm_types::fault::RouteFault;
 use swarm_types::proxy::RESPONSE_TIMEOUT;
 use swarm_types::route::requests::{ErrorLimit, RequestCounts, Tally};
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Service, ServiceId};
 
 /// Counts that arrive within this time share one sample.
@@ -80,12 +81,19 @@ impl RequestHistory {
         self.routes.get(route).map(|it| it.since(now.before(MINUTE))).unwrap_or_default()
     }
 
-    /// The last requests of a route, if most of them have failed and the newest still have errors.
-    fn failing(&self, route: &(ServiceId, String), now: ClusterTime) -> Option<RequestCounts> {
+    /// The last requests of a route, if most of them have failed and the newest still have errors. Requests
+    /// before `from` don't count.
+    fn failing(
+        &self,
+        route: &(ServiceId, String),
+        from: ClusterTime,
+        now: ClusterTime,
+    ) -> Option<RequestCounts> {
         let series = self.routes.get(route)?;
-        let samples = series.samples.iter().take_while(|(at, _)| now.since(*at) <= RETENTION);
+        let samples =
+            series.samples.iter().take_while(|(at, _)| *at >= from && now.since(*at) <= RETENTION);
         let newest = first_requests(samples, MIN_FAILING);
-        let recent = series.since(now.before(FAILING_WINDOW));
+        let recent = series.since(now.before(FAILING_WINDOW).max(from));
         let judged = if recent.tally.requests < MIN_FAILING { newest } else { recent };
         let is_failing = judged.tally.error_rate() > 0.5 && newest.tally.errors > 0;
         (judged.tally.requests >= MIN_FAILING && is_failing).then_some(judged)
@@ -98,11 +106,17 @@ impl RequestHistory {
         address: &str,
         now: ClusterTime,
     ) -> Option<RouteFault> {
-        let counts = self.failing(&(service.id, address.to_owned()), now)?;
+        let route = (service.id, address.to_owned());
+        let mut counts = self.failing(&route, ClusterTime::default(), now)?;
+        // Requests that timed out under another limit say nothing about the current one.
+        if counts.timeouts > 0
+            && let Some(changed_at) = timeout_changed_at(service)
+        {
+            counts = self.failing(&route, changed_at, now)?;
+        }
         let Tally { requests, errors } = counts.tally;
         let timeouts = counts.timeouts.min(errors);
-        let limit = service.spec.annotations.fields.route_options.response_timeout;
-        let limit = limit.unwrap_or(RESPONSE_TIMEOUT);
+        let limit = response_timeout(&service.spec);
         // Without a limit, a 504 comes from the service, or means that its node doesn't answer.
         if timeouts > errors / 2 && !limit.is_zero() {
             return Some(RouteFault::RequestsTimeOut { timeouts, requests, limit });
@@ -145,6 +159,23 @@ impl Series {
         self.samples.iter().take_while(|(at, _)| *at >= from).for_each(|(_, it)| sum.merge(it));
         sum
     }
+}
+
+fn response_timeout(spec: &ServiceSpec) -> Duration {
+    spec.annotations.fields.route_options.response_timeout.unwrap_or(RESPONSE_TIMEOUT)
+}
+
+/// When the service got its current response timeout; `None` if none of its revisions has another one.
+fn timeout_changed_at(service: &Service) -> Option<ClusterTime> {
+    let limit = response_timeout(&service.spec);
+    let mut later = None;
+    for revision in service.revisions.iter().rev() {
+        if response_timeout(&revision.spec) != limit {
+            return later;
+        }
+        later = Some(revision.created_at);
+    }
+    None
 }
 
 /// Adds whole samples until the sum has `wanted` requests.
@@ -203,7 +234,7 @@ mod tests {
 
             history.expire(at(400), |_, _| true);
 
-            assert_eq!(history.failing(&route, at(400)).is_some(), expected, "{case}");
+            assert_eq!(history.failing(&route, at(0), at(400)).is_some(), expected, "{case}");
             history.expire(at(800), |_, _| false);
             assert_eq!(history, RequestHistory::default(), "{case}");
         }

@@ -117,6 +117,31 @@ fn route_that_times_out_names_the_limit_and_its_label() {
 }
 
 #[test]
+fn timeouts_under_an_earlier_limit_are_not_reported() {
+    let mut rig = database();
+    let web = web(&mut rig, route);
+    let time_out = |rig: &mut Rig| {
+        let tally = Tally { requests: 50, errors: 50 };
+        let counts = RequestCounts { tally, timeouts: 50, ..Default::default() };
+        let key = (web, "a.internal".to_owned());
+        Arc::make_mut(&mut rig.world.requests).record(key, &counts, rig.world.now);
+    };
+    time_out(&mut rig);
+    rig.wait(5 * SECOND);
+
+    rig.world.update(web, |spec| {
+        spec.annotations.labels.insert(RESPONSE_TIMEOUT_LABEL.to_owned(), "50s".to_owned());
+    });
+
+    let requests = Arc::clone(&rig.world.requests);
+    let all = problems(&rig.world.view(), &Observations { requests, ..rig.world.observations() });
+    assert!(all.iter().all(|problem| problem.kind != RouteFailing), "{all:#?}");
+    rig.wait(5 * SECOND);
+    time_out(&mut rig);
+    assert!(root(&rig, RouteFailing).text.ends_with("within 50s"));
+}
+
+#[test]
 fn symptoms_of_dependents_are_effects_of_the_dead_node() {
     type Link = fn(&mut ServiceSpec);
     type Symptom = fn(&mut Rig, ServiceId);
