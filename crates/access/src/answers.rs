@@ -247,6 +247,10 @@ pub(crate) fn local_events(cx: &Context<'_>, answer: &mut v1::ListLocalEventsRes
 /// An entry is visible if its object is visible both before and after the change.
 pub(crate) fn history_entry(cx: &Context<'_>, entry: &mut v1::HistoryEntry) -> Checked {
     let before = entry.change.as_ref().map(|it| &it.before);
+    // A merged entry from an object's creation to its removal names no stack.
+    if before.is_none_or(Vec::is_empty) && entry.after.is_empty() {
+        return Err(Denied::unreadable("only admins see a change without an object"));
+    }
     let mut is_deployed = true;
     for encoded in before.into_iter().chain([&entry.after]).filter(|it| !it.is_empty()) {
         let object = decode_object(encoded).map_err(Denied::unreadable)?;
