@@ -99,12 +99,30 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
             if !has_mount(old, &it) && !has_mount(&new.spec, &it) {
                 return Some(undeclared_data(&new.spec, &it));
             }
+            if now.iter().all(|kept| kept.data != it.data)
+                && is_taken_over(effect, new.id, &it.data)
+            {
+                return None;
+            }
             let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
             let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
             Some(left_data(old, &it, "no longer mounts it", has_subpath))
         }));
     }
     found
+}
+
+/// Whether another service begins to mount the data with this request, as the old server does in a database
+/// upgrade. One that had it before, such as a backup tool, says nothing about the user's intent.
+fn is_taken_over(effect: &Effect<'_>, from: ServiceId, data: &Data) -> bool {
+    let has_data = |id: ServiceId, spec: &ServiceSpec| {
+        mounted(effect.before, id, spec, slots(spec)).iter().any(|it| it.data == *data)
+    };
+    effect.services().any(|(old, new)| {
+        new.id != from
+            && has_data(new.id, &new.spec)
+            && !old.is_some_and(|old| has_data(new.id, old))
+    })
 }
 
 /// The data of pruned services, and of left-over ones that a new service probably replaces.

@@ -490,6 +490,29 @@ fn deploy_names_the_data_that_it_leaves_behind() {
 }
 
 #[test]
+fn data_that_another_service_takes_over_does_not_stay_behind() {
+    for (kind, source) in [(MountKind::Volume, "pg15"), (MountKind::Bind, "/srv/pg15")] {
+        for had_it_before in [false, true] {
+            let mounting = |name: &str, image: &str, source: &str| {
+                let mut it = writer(name, image, source);
+                container(&mut it.spec).mounts[0].kind = kind;
+                it
+            };
+            let other = mounting("old", "tool:1", source);
+            let mut rig = Rig::new(1);
+            let db = mounting("db", "db:1", source);
+            rig.deploy(&if had_it_before { stack([db, other.clone()]) } else { stack([db]) });
+
+            let next = stack([mounting("db", "db:1", &source.replace("15", "16")), other]);
+            let warnings = rig.plan(&next, DeployOptions::default()).unwrap().warnings;
+
+            let is_named = warnings.iter().any(|it| it.contains(&format!("{source} stays behind")));
+            assert_eq!(is_named, had_it_before, "{source}: {warnings:?}");
+        }
+    }
+}
+
+#[test]
 fn automatic_rollback_names_the_data_that_it_leaves_behind() {
     let mut rig = Rig::with_disk();
     rig.deploy(&stack([writer("db", "db:1", "one")]));
