@@ -165,6 +165,7 @@ pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use slots::TaskCounts;
 pub use versions::{Rotation, Version, rotation};
+pub use volumes::automatic::export_warnings;
 pub use volumes::history::history_policies;
 pub use volumes::history_status::{HistoryStatus, history_statuses};
 pub use volumes::members::{check_per_node, check_reset};

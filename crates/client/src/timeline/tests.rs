@@ -473,6 +473,7 @@ fn stack_has_its_own_volumes_and_names_the_external_ones() {
             history: None,
             history_fault: None,
             needs_conversion: false,
+            export_warnings: Vec::new(),
             volume,
             state: VolumeState::Ready,
             node: Some(HOME),

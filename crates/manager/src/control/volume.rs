@@ -188,6 +188,7 @@ fn listed(
         failover_node: failover.map(field::put_id),
         restore_node: restore.map(field::put_id),
         standby_problem: standby_problem.as_ref().map(field::put_fault),
+        export_warnings: swarm_planner::export_warnings(snapshot, &volume),
         volume: Some(volume.as_ref().into()),
         state: state.into(),
         node: node.map(field::put_id),

@@ -17,6 +17,7 @@ use crate::deployment::{DeployPlan, is_stack_stopped};
 use crate::removal;
 use crate::stack::newest;
 use crate::volumes::VolumeDecision;
+use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::images::newer_tasks;
 use crate::volumes::operations::empty_volume;
@@ -79,6 +80,9 @@ pub fn admit_restore(
     warnings.extend(newer_data(view, &name, &targets, &rollback));
     for data in untracked_in(view, &name) {
         warnings.push(format!("{data} is not restored: {WHY_UNTRACKED}"));
+    }
+    for data in Ephemeral::in_stack(view, &name) {
+        warnings.push(format!("{data} is not restored: {WHY_EPHEMERAL}"));
     }
     if rollback.objects.is_empty() && is_stack_stopped(view, &name) {
         warnings.push(format!("stack {name} stays stopped; `swarm stack start {name}` starts it"));

@@ -11,6 +11,7 @@ use super::volumes::{key, lost_writes_key, of_volume, standby_cause};
 use super::wording::service_fault;
 use super::{expected, nodes};
 use crate::node_names::hostname;
+use crate::volumes::automatic::accepted_loss;
 use crate::volumes::failover::{blocker, few_managers};
 use crate::volumes::fails_over_by_itself;
 use crate::{VolumeState, VolumeStatus};
@@ -29,7 +30,7 @@ pub(super) fn with_outlook(
     now: ClusterTime,
     mut problem: Problem,
 ) -> Problem {
-    if volume.policy().auto_failover.is_none() || !volume.node.is_some_and(|it| view.is_down(it)) {
+    if !volume.node.is_some_and(|it| view.is_down(it)) || accepted_loss(view, volume).is_none() {
         return problem;
     }
     if fails_over_by_itself(view, volume, now) {

@@ -1,4 +1,5 @@
-//! Data that no scheduled backup contains: volumes without a schedule, host folders, and volumes on a server.
+//! Data that no scheduled backup contains: volumes without a schedule, host folders, volumes on a server,
+//! and paths without a lasting volume.
 //!
 //! History and standby copies are not backups, so they don't end the warning. Their absence doesn't raise
 //! it either, because they cost speed.
@@ -16,9 +17,11 @@ use super::observations::Observations;
 use super::volumes;
 use super::wording::{fault, in_words};
 use crate::VolumeStatus;
-use crate::mounts::is_socket;
+use crate::mounts::{is_socket, users_of};
+use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history;
+use crate::volumes::pool::is_empty;
 
 /// Maximum number of volumes, and of other places, that a problem names.
 const MAX_NAMED: usize = 8;
@@ -52,6 +55,7 @@ pub(super) fn problems(
     stacks.retain(|stack, _| view.fork_of(stack).is_none());
     let all = stacks.iter().map(|(stack, data)| of_stack(view, stack, data, now));
     let all = all.chain(alone.into_iter().map(|it| of_volume(view, it, now)));
+    let all = all.chain(ephemeral(view, statuses));
     all.map(|it| Problem { severity: Severity::Warning, ..it }).collect()
 }
 
@@ -60,7 +64,41 @@ fn needs_schedule(view: &Snapshot, status: &VolumeStatus) -> bool {
     if view.is_drill() || !status.lacks_schedule() {
         return false;
     }
-    VolumeGroup::of(view, &status.volume).volumes.iter().all(|it| it.policy().schedule.is_none())
+    let volume = &*status.volume;
+    let group = VolumeGroup::of(view, volume).volumes;
+    // Many images declare a `VOLUME` that they never use. And a named volume is the better place for the label.
+    if is_automatic(volume) && (is_empty(view, volume) || group.iter().any(|it| !is_automatic(it)))
+    {
+        return false;
+    }
+    group.iter().all(|it| it.policy().schedule.is_none())
+}
+
+/// One warning for each ephemeral path that a user may believe to be safe: its service also has a volume, or
+/// its stack has scheduled backups.
+fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
+    let mut found = BTreeMap::new();
+    let mut scheduled_stacks = BTreeSet::new();
+    for volume in statuses.iter().map(|it| &*it.volume) {
+        let stack = volume.stack.as_str();
+        let mut users = users_of(view, volume.name(), volume.slot);
+        users.retain(|it| stack.is_empty() || it.spec.annotations.stack() == stack);
+        let mut all = Ephemeral::of(view, users);
+        if volume.policy().schedule.is_some() && !stack.is_empty() && scheduled_stacks.insert(stack)
+        {
+            all.extend(Ephemeral::in_stack(view, stack));
+        }
+        for data in all {
+            found.entry(data).or_insert(volume);
+        }
+    }
+    let problem = |(data, volume): (Ephemeral, &Volume)| {
+        let kind = ProblemKind::NoBackup;
+        let key = format!("{}/{}{}", volumes::failure_key(volume, kind), data.service, data.path);
+        let text = format!("no backup contains {data}: {WHY_EPHEMERAL}");
+        volumes::of_volume(volume, key, kind, &text, &data.advice())
+    };
+    found.into_iter().map(problem).collect()
 }
 
 /// Viewers may not see the options of a volume, so a volume appears by its name.

@@ -22,6 +22,7 @@ use swarm_types::text::format_duration;
 use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL, VolumePolicy};
 use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Volume};
 
+use super::automatic;
 use super::group::{VolumeGroup, tasks_of};
 use super::locate::locate;
 use super::standby::{missing_second_node, standby_problem};
@@ -64,7 +65,7 @@ pub(crate) fn expected_loss(
 
 /// True if the leader fails the volume over, or would do so if its node were lost at `now`.
 pub(crate) fn fails_over_by_itself(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
-    volume.policy().auto_failover.is_some() && blocker(view, volume, now).is_none()
+    automatic::accepted_loss(view, volume).is_some() && blocker(view, volume, now).is_none()
 }
 
 /// True from the loss of the volume's node until the switch of its automatic failover.
@@ -143,7 +144,7 @@ pub(super) fn assess<'v>(
     if group.services.is_empty() {
         return Err(FailoverFault::Unused);
     }
-    let max_loss = accepted_loss(&group, source)?;
+    let max_loss = accepted_loss(view, &group, source)?;
     let standby = volume.activity.standby.as_ref().ok_or(FailoverFault::NoStandbyYet)?;
     standby_problem(view, volume).map_or(Ok(()), Err)?;
     check_target(view, &group, standby.node)?;
@@ -168,10 +169,14 @@ pub(super) fn assess<'v>(
 }
 
 /// A failover reverts the whole group, so the smallest accepted loss applies.
-fn accepted_loss(group: &VolumeGroup<'_>, source: &Node) -> Result<Duration, FailoverFault> {
+fn accepted_loss(
+    view: &Snapshot,
+    group: &VolumeGroup<'_>,
+    source: &Node,
+) -> Result<Duration, FailoverFault> {
     group.volumes.iter().try_fold(Duration::MAX, |least, volume| {
         let name = volume.name();
-        match volume.policy().auto_failover {
+        match automatic::accepted_loss(view, volume) {
             _ if volume.node != Some(source.id) => {
                 Err(FailoverFault::MemberElsewhere { volume: name.to_owned() })
             }

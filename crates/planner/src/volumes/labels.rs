@@ -11,6 +11,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, Volume};
 
+use super::automatic::is_automatic;
 use super::failover;
 use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
@@ -63,7 +64,10 @@ pub fn update_labels(
         let users =
             Vec::from_iter(group.services.iter().map(|(it, _)| -> &ServiceSpec { &it.spec }));
         let volumes = Vec::from_iter(group.volumes.iter().map(|it| (it.name(), it.policy())));
-        let mut notices = failover::warnings(view, name, new, &users, &volumes);
+        // An automatic volume fails over with the others.
+        let named = group.volumes.iter().filter(|it| !is_automatic(it));
+        let named = Vec::from_iter(named.map(|it| (it.name(), it.policy())));
+        let mut notices = failover::warnings(view, name, new, &users, &named);
         if new.needs_pool() {
             notices.extend(volumes.iter().filter_map(|(name, _)| announcement(view, name)));
         }

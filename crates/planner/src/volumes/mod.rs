@@ -12,6 +12,7 @@
 //! `swarm-state` binds a volume to the node of its first task, and refuses every assignment to
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
 
+pub(crate) mod automatic;
 pub(crate) mod backup_hook;
 pub(crate) mod creation;
 pub(crate) mod declaration;

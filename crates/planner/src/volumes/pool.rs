@@ -37,6 +37,11 @@ pub(crate) fn is_pooled(view: &Snapshot, volume: &Volume) -> bool {
     storage(view, volume) == Some(Storage::Pool)
 }
 
+/// True if the current copy is known to have no files.
+pub(crate) fn is_empty(view: &Snapshot, volume: &Volume) -> bool {
+    reported(view, volume).is_some_and(|it| it.is_empty)
+}
+
 /// True if the current copy is known to be a plain directory.
 fn is_plain(view: &Snapshot, volume: &Volume) -> bool {
     storage(view, volume) == Some(Storage::Plain)

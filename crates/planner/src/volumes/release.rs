@@ -131,7 +131,8 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
     }
 }
 
-/// True if the referrer needs the volume. A prune also spares the volumes of images.
+/// True if the referrer needs the volume. A service needs those that its image is known to declare, and a prune
+/// also spares those that an image may declare.
 fn is_mounted(
     view: &Snapshot,
     referrer: Referrer<'_>,
@@ -154,7 +155,12 @@ fn is_mounted(
     let (tracked_name, slot) = volume.map_or((name, 1), |it| (it.name(), it.slot));
     mounter.is_some_and(|mounter| {
         let is_tracked = match removal {
-            Removal::Named => !mounter.mounts_of(tracked_name, slot).is_empty(),
+            Removal::Named => {
+                let is_declared = |path| mounter.anonymous(path, slot).name == tracked_name;
+                !mounter.mounts_of(tracked_name, slot).is_empty()
+                    || matches!(referrer, Referrer::Service(_))
+                        && mounter.image_paths(view).into_iter().any(is_declared)
+            }
             Removal::Prune => mounter.has_volume(view, tracked_name, slot),
         };
         is_tracked

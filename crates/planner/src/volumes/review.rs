@@ -255,6 +255,11 @@ impl Findings {
                 }
             }
             findings.warnings.extend(conversions(view, &mounts));
+            // An automatic volume without the label fails over with the others.
+            group.retain(|(name, policy)| {
+                policy.standby.is_some()
+                    || !mounts.iter().any(|it| it.is_anonymous && it.name == *name)
+            });
             for &(name, policy) in &group {
                 findings.warnings.extend(failover::warnings(view, name, policy, &[spec], &group));
             }

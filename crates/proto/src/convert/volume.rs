@@ -60,6 +60,7 @@ mirror!(ReportedVolume {
     mark: maybe,
     images: list,
     has_container_writer: same,
+    is_empty: same,
     is_pooled: same
 } as { announced_pause_ns = announced_pause: span });
 mirror!(VolumeMount { name: same, target: same });

@@ -235,14 +235,19 @@ fn report(dir: &Path, volume: &Volume) -> Result<Option<ReportedVolume>, Error> 
 }
 
 fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
+    let mark = read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?;
+    // A server may not answer, and a new access time could make a pooled copy look changed.
+    let is_plain_copy = mark.is_some() && volume.options.is_empty() && !volume.is_pooled;
+    let has_no_entry = || volume.mountpoint.read_dir().is_ok_and(|mut it| it.next().is_none());
     Ok(ReportedVolume {
         name: volume.name.clone(),
+        is_empty: is_plain_copy && has_no_entry(),
         is_unmanaged: !volume.options.is_empty(),
         is_pooled: volume.is_pooled,
         has_container_writer: false,
         announced_pause: std::time::Duration::ZERO,
         scope: VolumeScope::of_labels(&volume.labels),
-        mark: read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?,
+        mark,
         images: images::records(dir, &volume.name)
             .map_err(Error::io("read the mark of a volume"))?,
     })

@@ -11,7 +11,7 @@ use swarm_types::object::volume::{
 };
 use swarm_types::object::volume_image::inherit;
 use swarm_types::object::volume_operation::{OperationKind, VolumeActivity};
-use swarm_types::volume_names::SLOT;
+use swarm_types::volume_names::{SLOT, anonymous_name};
 use swarm_types::{Node, NodeId, ObjectId, Refusal, SessionId, Task, TaskId, Volume, VolumeId};
 
 use super::volume_operation::no_point_until;
@@ -84,12 +84,29 @@ impl Txn {
         };
         let is_new = |mount: &&VolumeMount| task.volumes.iter().all(|it| it.mount != **mount);
         let new: Vec<VolumeMount> = mounts.iter().filter(is_new).cloned().collect();
+        for mount in &new {
+            self.record_anonymous_path(&task, mount)?;
+        }
         let added = self.bind_volumes(node, &new)?;
         let mut task = Task::clone(self.need::<Task>(id)?);
         task.volumes.extend(added);
         self.set_image_guards(&mut task);
         self.set_data_hostname(&mut task);
         self.update(task, Writer::Planner)
+    }
+
+    /// A restore or an import creates a volume without knowing that it is an anonymous one. Without its path and
+    /// slot, it would be in no group, and so in no backup.
+    fn record_anonymous_path(&mut self, task: &Task, mount: &VolumeMount) -> Result<(), Refusal> {
+        let service = &task.template.service_annotations.name;
+        let Some(volume) = self.tables.volume_by_name(&mount.name) else { return Ok(()) };
+        let is_anonymous = mount.name == anonymous_name(service, task.slot, &mount.target);
+        if !is_anonymous || !volume.anonymous_path.is_empty() {
+            return Ok(());
+        }
+        let anonymous_path = mount.target.clone();
+        let volume = Volume { anonymous_path, slot: task.slot, ..Volume::clone(volume) };
+        self.update(volume, Writer::Planner)
     }
 
     pub(super) fn report_volumes(

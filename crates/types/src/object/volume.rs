@@ -350,6 +350,8 @@ pub struct ReportedVolume {
     pub announced_pause: Duration,
     /// Its files are in the node's pool.
     pub is_pooled: bool,
+    /// It is a marked plain directory without any file or folder.
+    pub is_empty: bool,
     /// The images that ran on this copy.
     pub images: Vec<ImageRecord>,
 }

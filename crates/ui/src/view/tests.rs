@@ -309,6 +309,7 @@ fn pooled_cluster() -> Cluster {
         history: None,
         history_fault: None,
         needs_conversion: false,
+        export_warnings: Vec::new(),
     };
     let node_indexes = [(nodes[0].id, 0), (nodes[1].id, 1)].into();
     Cluster { nodes: nodes.into(), node_indexes, volumes: vec![listed], ..Cluster::default() }

@@ -24,6 +24,7 @@ use super::{obsolete, restore, retry, whole_stack};
 use crate::fit::services::best_node_for;
 use crate::mounts::{Mounter, users_of};
 use crate::node_names::{hostname, node_name};
+use crate::volumes::automatic::Ephemeral;
 use crate::volumes::backup_hook;
 use crate::volumes::declaration::declared_labels;
 use crate::volumes::folders::check_move;
@@ -162,6 +163,10 @@ pub fn start_operation(
     let Checked { volumes, node, mut warnings } =
         check(view, volume, actual, now).map_err(|it| it.with_advice())?;
     warnings.extend(note);
+    if request.kind == OperationKind::Backup {
+        let services = VolumeGroup::of(view, volume).services.into_iter().map(|(it, _)| it);
+        warnings.extend(Ephemeral::of(view, services).iter().map(Ephemeral::not_saved));
+    }
     warnings.extend(restore::review(view, request, &volumes, node)?);
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;

@@ -16,6 +16,7 @@ use super::point::Point;
 use super::running::VolumeDecision;
 use super::start::{Checked, OperationRequest, check, end_other_operations};
 use crate::mounts::users_of;
+use crate::volumes::automatic::Ephemeral;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::writers::{WHY_UNTRACKED, untracked_in};
@@ -53,6 +54,7 @@ pub(super) fn start(
         for data in untracked_in(view, stack) {
             decision.warnings.push(format!("{data} is not saved: {WHY_UNTRACKED}"));
         }
+        decision.warnings.extend(Ephemeral::in_stack(view, stack).iter().map(Ephemeral::not_saved));
     }
     let volumes = point.volumes();
     if volumes.is_empty() {

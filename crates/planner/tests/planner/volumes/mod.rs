@@ -2,6 +2,7 @@
 
 mod agents;
 mod auto_failover;
+mod automatic;
 mod backups;
 mod busy_rounds;
 mod causes;

@@ -87,13 +87,12 @@ pub(super) async fn export(
 ) -> anyhow::Result<()> {
     let name = args.volume.as_str();
     let failed = || format!("export of volume {name} failed");
-    let preparing = format!("export of volume {name}: taking a snapshot");
     let Some(path) = &args.output else {
         ensure!(
             !io::stdout().is_terminal(),
             "cannot write an archive to a terminal: redirect the output, or add -o FILE"
         );
-        let mut tar = out.during(&preparing, open(args, client)).await.with_context(failed)?;
+        let mut tar = open(args, client, out).await.with_context(failed)?;
         let mut meter = Meter::delayed();
         let mut total = 0;
         while let Some(bytes) =
@@ -106,7 +105,7 @@ pub(super) async fn export(
     };
     ensure!(!path.exists(), "{} exists already: remove it, or name another file", path.display());
     let write = async {
-        let tar = out.during(&preparing, open(args, client)).await?;
+        let tar = open(args, client, out).await?;
         save(name, tar, path, out).await
     };
     tokio::select! {
@@ -120,7 +119,7 @@ fn exported(name: &str, bytes: u64) -> String {
     format!("export of volume {name}: {}", decimal_size(bytes))
 }
 
-async fn open(args: &Export, client: &Client) -> anyhow::Result<Tar> {
+async fn open(args: &Export, client: &Client, out: &mut Printer) -> anyhow::Result<Tar> {
     let cluster = ClusterVolumes::read(client).await?;
     let name = args.volume.as_str();
     let (node, copy) = match (&cluster, args.node.as_deref()) {
@@ -129,9 +128,13 @@ async fn open(args: &Export, client: &Client) -> anyhow::Result<Tar> {
         (Some(_), Some(node)) => (Some(holder(node, client).await?), name),
         (Some(cluster), None) => current_copy(cluster, name)?,
     };
+    if let Some(tracked) = cluster.as_ref().and_then(|it| it.volume(name)) {
+        out.warn_once(&tracked.export_warnings);
+    }
     let max_pause = cluster.as_ref().and_then(|it| max_pause(it, name));
     let disruption = if args.force { Disruption::Forced } else { Disruption::WithinBudget };
-    Ok(client.export_volume(node, copy, max_pause, disruption).await?)
+    let export = client.export_volume(node, copy, max_pause, disruption);
+    Ok(out.during(format!("export of volume {name}: taking a snapshot"), export).await?)
 }
 
 /// The lowest limit among the volumes of the services that an export freezes.
