@@ -37,6 +37,8 @@ pub struct LocalVolume {
     pub created_at: Timestamp,
     /// Number of containers that use it, running or not; 0 if they were not counted.
     pub containers: u32,
+    /// How many of them belong to stopped tasks, which don't prevent a removal.
+    pub stopped_tasks: u32,
     /// `None` if it has never been the copy of a `single` volume. Only lists have it.
     pub mark: Option<CopyMark>,
     /// Disk usage in bytes; `None` if it is unknown.
@@ -70,6 +72,7 @@ impl From<v1::LocalVolume> for LocalVolume {
             options: volume.options.into_iter().collect(),
             created_at: Timestamp(volume.created_at_ns),
             containers: volume.containers,
+            stopped_tasks: volume.stopped_tasks,
             mark: volume.mark.and_then(|mark| mark.try_into().ok()),
             size: volume.size_bytes,
             content_bytes: volume.content_bytes,
@@ -151,8 +154,10 @@ impl Client {
         let mut with_named = all;
         for volume in self.measured_volumes().await? {
             let is_named = !volume.labels.contains_key(ANONYMOUS_LABEL);
+            // An anonymous volume goes with its task, and until then may have a database's only data.
+            let giving_way = if is_named { volume.stopped_tasks } else { 0 };
             // As in Docker: the options of such a volume may be the only record of where its data is.
-            let is_needed = volume.containers > 0 || !volume.options.is_empty();
+            let is_needed = volume.containers > giving_way || !volume.options.is_empty();
             if is_needed || (is_named && !with_named) || !is_selected(&volume) {
                 continue;
             }

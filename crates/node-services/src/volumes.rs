@@ -2,19 +2,19 @@
 //!
 //! In a cluster, the managers decide whether a named volume may be deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_proto::v1;
 use swarm_proto::v1::ReleaseVolumeResponse as Released;
 use swarm_proto::v1::volumes_server;
-use swarm_runtime::{Error, LastSnapshot, NewVolume, Volume};
+use swarm_runtime::{Error, LastSnapshot, NewVolume, Status as ContainerStatus, Volume};
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::ReportedVolume;
 use swarm_types::text::{human_duration, with_causes};
 use swarm_types::{TaskId, TaskState};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{LocalNode, nanos};
@@ -23,9 +23,6 @@ use crate::{LocalNode, nanos};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the node measures the sizes of all its volumes.
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long the removal of a volume waits for the containers of removed tasks, and how often it looks.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
-const CLEANUP_POLL: Duration = Duration::from_millis(100);
 
 /// The node's named volumes.
 #[derive(Debug)]
@@ -80,10 +77,14 @@ pub(crate) async fn list(local: &LocalNode) -> Result<v1::ListLocalVolumesRespon
     }
     let marks: BTreeMap<_, _> =
         copies.into_iter().filter_map(|it| Some((it.name, it.mark?))).collect();
+    let all_users = Vec::from_iter(users.values().flatten().cloned());
+    let stopped = BTreeSet::from_iter(terminal_tasks(local, &all_users).await);
     let listed = |volume: Volume| {
-        let count = users.get(&volume.name).map_or(0, Vec::len);
+        let own = users.get(&volume.name).map_or(&[][..], Vec::as_slice);
+        let stopped_tasks = own.iter().filter(|id| stopped.contains(*id)).count();
         v1::LocalVolume {
-            containers: u32::try_from(count).unwrap_or(u32::MAX),
+            containers: u32::try_from(own.len()).unwrap_or(u32::MAX),
+            stopped_tasks: u32::try_from(stopped_tasks).unwrap_or(u32::MAX),
             mark: marks.get(&volume.name).map(Into::into),
             ..to_proto(volume)
         }
@@ -109,14 +110,12 @@ pub(crate) enum LastState {
     Delete,
 }
 
-/// Deletes a volume, unless a container uses it or the cluster needs it.
+/// Deletes a volume, unless a container uses it or the cluster needs it. Stopped tasks give way.
 pub(crate) async fn remove(
     local: &LocalNode,
     request: &v1::RemoveLocalVolumeRequest,
     last_state: LastState,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
-    // After a timeout, the volume is reported as in use.
-    wait_for_cleanup(|| task_states(local, &request.name)).await;
     // A caller that leaves halfway must not leave a `removed` snapshot of a volume that still exists.
     let node = local.clone();
     let request = request.clone();
@@ -135,17 +134,13 @@ async fn delete(
     let name = &request.name;
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
     let copy = runtime.stored_volume(name).await.map_err(|error| refused(&error))?;
-    let mut removal = runtime.remove_volume(name);
     // Check first: the managers forget the volume when they release its current copy.
-    let mut users = runtime.volume_users().await.map_err(|error| refused(&error))?;
-    let users = users.remove(name).unwrap_or_default();
+    let stopped = stopped_tasks(local, &users_of(local, name).await?).await;
+    // Read them again: the agent may have deleted a container, and forgotten its task, in between.
+    let mut users = users_of(local, name).await?;
+    users.retain(|id| !stopped.contains(id));
     if volume.is_some() && !users.is_empty() {
-        match copy.as_ref().and_then(|copy| copy.mark.as_ref()) {
-            Some(mark) if is_stale_with_ended_tasks(local, name, &users).await => {
-                removal = runtime.remove_stale_copy(name, mark.id);
-            }
-            _ => return Err(in_use(local, name, &users).await),
-        }
+        return Err(in_use(local, name, &users).await);
     }
     let mut warnings = Vec::new();
     if let Some(copy) = copy {
@@ -156,7 +151,7 @@ async fn delete(
             LastState::Delete => released.await?.warnings,
         };
     }
-    match removal.await {
+    match runtime.remove_volume_despite(name, &stopped).await {
         Err(Error::VolumeMissing { .. }) if request.force => {}
         removed => removed.map_err(|error| refused(&error))?,
     }
@@ -195,44 +190,38 @@ async fn with_last_snapshot(
     Ok(released?.warnings)
 }
 
-/// Waits while a removed task has ended and still has its container. `swarm down` returns when the
-/// tasks have ended, and their node deletes the containers a moment later.
-async fn wait_for_cleanup<F: Future<Output = Vec<(TaskState, TaskState)>>>(states: impl Fn() -> F) {
-    let awaits_cleanup = |(desired, actual): (TaskState, TaskState)| {
-        desired == TaskState::Remove && actual.is_terminal()
-    };
-    let _ = timeout(CLEANUP_TIMEOUT, async {
-        while states().await.into_iter().any(awaits_cleanup) {
-            sleep(CLEANUP_POLL).await;
+/// The ids of the containers that have the volume, running or not.
+async fn users_of(local: &LocalNode, name: &str) -> Result<Vec<String>, Status> {
+    let mut users = local.runtime.volume_users().await.map_err(|error| refused(&error))?;
+    Ok(users.remove(name).unwrap_or_default())
+}
+
+/// The containers among `users` that belong to stopped tasks. They only stay for their service's task history:
+/// they never start again, and a user cannot remove them.
+async fn stopped_tasks(local: &LocalNode, users: &[String]) -> Vec<String> {
+    let mut stopped = Vec::new();
+    for id in terminal_tasks(local, users).await {
+        // A task can end before its container does, as after a failed stop.
+        match local.runtime.status(&id).await {
+            Ok(ContainerStatus::Running { .. } | ContainerStatus::Paused { .. }) => {}
+            Ok(_) | Err(Error::NotFound { .. }) => stopped.push(id),
+            Err(error) => {
+                tracing::warn!(container = id, %error, "cannot read a container's status")
+            }
         }
-    })
-    .await;
+    }
+    stopped
 }
 
-/// The desired and the actual state of each task whose container mounts the volume.
-async fn task_states(local: &LocalNode, name: &str) -> Vec<(TaskState, TaskState)> {
+/// The containers among `users` whose tasks are in a terminal state.
+async fn terminal_tasks(local: &LocalNode, users: &[String]) -> Vec<String> {
     let Ok(Some(member)) = local.member().await else { return Vec::new() };
-    let Ok(users) = local.runtime.volume_users().await else { return Vec::new() };
     let tasks = member.tasks.borrow();
-    let ids = users.get(name).into_iter().flatten();
-    ids.filter_map(|id| tasks.get(&id.parse::<TaskId>().ok()?))
-        .map(|it| (it.task.desired, it.task.status.state))
-        .collect()
-}
-
-/// True for an old copy whose containers are ended tasks. These stay for the history of a service that
-/// runs elsewhere now, so a user could not remove them.
-async fn is_stale_with_ended_tasks(local: &LocalNode, name: &String, users: &[String]) -> bool {
-    let Ok(Some(member)) = local.member().await else { return false };
-    let has_ended = |id: &String| {
-        let tasks = member.tasks.borrow();
-        id.parse()
-            .ok()
-            .and_then(|id| tasks.get(&id))
-            .is_some_and(|it| it.task.status.state.is_terminal())
+    let is_terminal = |id: &&String| {
+        let known = id.parse::<TaskId>().ok().and_then(|id| tasks.get(&id));
+        known.is_some_and(|it| it.task.status.state.is_terminal())
     };
-    users.iter().all(has_ended)
-        && member.volumes.current_copies().await.is_ok_and(|current| !current.contains(name))
+    users.iter().filter(is_terminal).cloned().collect()
 }
 
 /// Fails if the volume must stay. An anonymous one stays only if the managers say that a service has
@@ -332,11 +321,8 @@ async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
     let service = &task.template.service_annotations.name;
     Some(if task.desired == TaskState::Remove {
         format!("; task {name} of service {service} is being removed: try again when it is gone")
-    } else if task.status.state.is_terminal() {
-        format!(
-            "; task {name} has stopped, and stays in the history of service {service}: wait until \
-             newer tasks replace it there, or run `swarm service rm {service}` and deploy again"
-        )
+    } else if !task.wanted() || task.status.state.is_terminal() {
+        format!("; task {name} is stopping: try again in a moment")
     } else {
         format!("; task {name} mounts it: run `swarm service rm {service}` first")
     })
@@ -360,26 +346,6 @@ mod tests {
     use swarm_types::{CopyId, VolumeId};
 
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn removal_waits_only_for_removed_tasks_that_have_ended() {
-        use TaskState::{Remove, Running, Shutdown};
-        let soon = Duration::from_millis(400);
-        for (task, deleted_after, expected) in [
-            ((Remove, Shutdown), soon, soon),
-            ((Remove, Shutdown), CLEANUP_TIMEOUT * 2, CLEANUP_TIMEOUT),
-            ((Remove, Running), soon, Duration::ZERO),
-            ((Shutdown, Shutdown), soon, Duration::ZERO),
-        ] {
-            let start = tokio::time::Instant::now();
-            let states = || if start.elapsed() < deleted_after { vec![task] } else { Vec::new() };
-
-            wait_for_cleanup(|| std::future::ready(states())).await;
-
-            let waited = start.elapsed();
-            assert!((expected..expected + CLEANUP_POLL).contains(&waited), "{task:?}: {waited:?}");
-        }
-    }
 
     #[test]
     fn service_volumes_are_retained_when_managers_are_unreachable() {

@@ -144,12 +144,27 @@ impl Runtime {
     /// [`Error::VolumeMissing`] when there is none, [`Error::VolumeInUse`] while a container,
     /// running or not, has it.
     pub fn remove_volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        self.remove_volume_despite(name, &[])
+    }
+
+    /// As [`Self::remove_volume`], but the containers with these ids don't prevent it. They must have
+    /// exited, and must never start again.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::remove_volume`].
+    pub fn remove_volume_despite<'a>(
+        &'a self,
+        name: &'a str,
+        exited: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let held = self.hold_volumes([name.to_owned()].into()).await?;
             let Some(volume) = self.volume(name).await? else {
                 return Err(Error::VolumeMissing { name: name.into() });
             };
-            if let Some(container) = self.users(name).await?.into_iter().next() {
+            let users = self.users(name).await?;
+            if let Some(container) = users.into_iter().find(|it| !exited.contains(it)) {
                 return Err(Error::VolumeInUse { name: name.into(), container });
             }
             self.forget_starts(name);

@@ -162,15 +162,21 @@ fn story_stopped_server_does_not_start_beside_its_own_command() {
 
 #[test]
 #[ignore = "needs root"]
-fn volume_rm_names_the_ended_task_that_holds_the_volume() {
+fn stopped_task_gives_way_to_volume_rm_but_a_stopped_container_does_not() {
     let node = node();
     for mount in ["data:/data", "./folder:/data"] {
         let _ = deploy(&node, &server("db", mount), "up -p s --yes").ok();
     }
+    let run = "run --name plain --network none -v s_data:/data db:1 true";
+    let _ = node.swarm(&Vec::from_iter(run.split(' '))).ok();
 
-    let ran = node.swarm(&["volume", "rm", "s_data"]);
+    let refused = node.swarm(&["volume", "rm", "s_data"]);
+    let _ = node.swarm(&["rm", "plain"]).ok();
+    let removed = node.swarm(&["volume", "rm", "s_data"]);
 
-    assert!(ran.refusal().contains("stays in the history of service s_db"), "{ran}");
+    assert!(refused.refusal().contains("volume is in use"), "{refused}");
+    assert!(!refused.refusal().contains("service rm"), "{refused}");
+    assert_eq!(removed.ok(), "s_data");
 }
 
 #[test]
