@@ -225,6 +225,14 @@ impl Project {
         Some(convert::Namespace(stack).name(&self.config.volumes.get(key)?.name, key))
     }
 
+    /// The name of each volume that the files declare for that stack, and whether it is `external`.
+    #[must_use]
+    pub fn declared_volumes(&self, stack: &str) -> Vec<(String, bool)> {
+        let namespace = convert::Namespace(stack);
+        let volumes = self.config.volumes.iter();
+        volumes.map(|(key, it)| (namespace.name(&it.name, key), it.external)).collect()
+    }
+
     /// The paths of a host to which a service can write, by a bind mount or by the `device` of a volume.
     #[must_use]
     pub fn writable_paths(&self) -> Vec<String> {

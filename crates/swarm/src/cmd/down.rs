@@ -1,6 +1,8 @@
-//! `swarm down [--file FILE] [--project-name NAME] [--timeout DURATION]`
+//! `swarm down [--file FILE] [--project-name NAME] [--timeout DURATION] [--volumes [--yes]]`
 //!
-//! Removes the stack that `swarm up` deployed from this folder. Its volumes stay.
+//! Removes the stack that `swarm up` deployed from this folder. Its volumes stay without `--volumes`.
+
+mod volumes;
 
 use swarm_client::{Client, StackRemoval};
 
@@ -15,6 +17,12 @@ pub(crate) struct Down {
     project: ProjectArgs,
     #[command(flatten)]
     timeout: Timeout,
+    /// Also remove the stack's volumes, except external ones; lists them and asks first
+    #[arg(long, short)]
+    volumes: bool,
+    /// Remove the volumes without asking
+    #[arg(long, short)]
+    yes: bool,
     /// Accepted for Compose's scripts: the command always removes all services of the stack
     #[arg(long)]
     remove_orphans: bool,
@@ -24,6 +32,18 @@ pub(crate) async fn run(args: Down, client: &Client, out: &mut Printer) -> anyho
     let project = args.project.locate()?;
     project.check_name()?;
     project.warnings.iter().for_each(|warning| out.warn(warning));
-    stack::remove(&project.name, StackRemoval::Wait { limit: args.timeout.left() }, client, out)
-        .await
+    let mut confirmed = Vec::new();
+    if args.volumes {
+        confirmed = volumes::choose(&project, client, out).await?;
+        if !confirmed.is_empty() && !args.yes {
+            volumes::confirm(out)?;
+        }
+    }
+    let how = StackRemoval::Wait { limit: args.timeout.left() };
+    stack::remove(&project.name, how, client, out).await?;
+    if args.volumes {
+        return volumes::remove(&confirmed, client, out).await;
+    }
+    stack::note_volumes(&project.name, client, out).await;
+    Ok(())
 }

@@ -8,7 +8,7 @@ mod inspect;
 mod ls;
 pub(crate) mod operation;
 mod report;
-mod rm;
+pub(super) mod rm;
 mod snapshots;
 mod switch;
 mod target;

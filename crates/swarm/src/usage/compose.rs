@@ -9,7 +9,7 @@ const UP: &[&str] = &["swarm up"];
 const DOWN: &[&str] = &["swarm down"];
 
 /// The commands, their flags, and the advice.
-const REFUSED: [(&[&str], &[&str], &str); 14] = [
+const REFUSED: [(&[&str], &[&str], &str); 13] = [
     (
         BOTH,
         &["-t"],
@@ -45,11 +45,6 @@ const REFUSED: [(&[&str], &[&str], &str); 14] = [
     ),
     (UP, &["-V", "--renew-anon-volumes"], "run `swarm down`, and then `swarm volume rm VOLUME`"),
     (UP, &["-w", "--watch"], "run `swarm up --build` after each change"),
-    (
-        DOWN,
-        &["-v", "--volumes"],
-        "volumes stay; remove each afterwards with `swarm volume rm VOLUME`",
-    ),
     (DOWN, &["--rmi"], "run `swarm stack forget STACK` afterwards, and then `swarm image prune`"),
     (
         DOWN,

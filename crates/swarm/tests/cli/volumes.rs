@@ -80,3 +80,24 @@ fn rollback_keeps_the_backup_schedule() {
         shop.run("swarm stack rollback shop");
     });
 }
+
+#[test]
+fn down_with_volumes_lists_them_and_needs_a_confirmation() {
+    scenario("down_with_volumes", DATABASE, |shop| {
+        shop.push("db:1", Image::default().volume("/cache").writes("/data"));
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=1 swarm down -v");
+        shop.run("swarm stack ls");
+    });
+}
+
+#[test]
+fn doctor_names_the_data_that_stack_deploy_does_not_keep() {
+    scenario("volume_below_the_mount", DATABASE_WITH_BACKUP, |shop| {
+        shop.push("db:2", Image::default().volume("/data/pg"));
+        shop.given("swarm stack deploy --detach=false -c compose.yaml shop");
+
+        shop.show_status();
+    });
+}

@@ -14,7 +14,7 @@ use rustix::fs::{Mode, OFlags};
 use swarm_compose::{ClientHost, Source};
 
 use project::PROJECT_NAME;
-pub(crate) use project::ProjectArgs;
+pub(crate) use project::{Located, ProjectArgs};
 
 /// Maximum size of a file. Managers accept much less for a secret, a config or a compose file.
 const MAX_FILE_BYTES: u64 = 16 << 20;

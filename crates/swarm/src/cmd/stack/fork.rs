@@ -121,7 +121,7 @@ impl ForkArgs {
 
 /// Says how to remove the volumes that a removed fork leaves behind. The removal has succeeded, so a failure
 /// to list them is ignored.
-pub(super) async fn note_volumes(stack: &str, client: &Client, out: &mut Printer) {
+pub(crate) async fn note_volumes(stack: &str, client: &Client, out: &mut Printer) {
     let Ok(all) = client.cluster_volumes(Consistency::Stale).await else { return };
     let own = || all.value.iter().map(|it| &it.volume).filter(|it| it.stack == stack);
     let Some(fork) = own().find_map(|it| it.annotations.fields.fork.as_ref()) else { return };

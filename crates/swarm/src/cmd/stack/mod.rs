@@ -31,10 +31,9 @@ use swarm_client::Client;
 
 use crate::output::{DeployFlags, EntryFormat, ListFlags, Printer, Quiet, With};
 use crate::remote::Calls;
-
 pub(super) use deploy::{OnFailure, conclude, submit};
 pub(super) use diff::{dry_run_result, preview};
-pub(super) use fork::ForkArgs;
+pub(super) use fork::{ForkArgs, note_volumes};
 pub(super) use input::{Images, prepare};
 pub(super) use plan::{PlanArgs, first_plan, summary};
 pub(super) use rm::remove;

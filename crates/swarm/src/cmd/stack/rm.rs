@@ -30,7 +30,10 @@ pub(crate) async fn run(args: Rm, client: &Client, out: &mut Printer) -> anyhow:
         } else {
             StackRemoval::Wait { limit: args.timeout.left() }
         };
-        failed.extend(remove(stack, how, client, out).await.err());
+        match remove(stack, how, client, out).await {
+            Ok(()) => super::note_volumes(stack, client, out).await,
+            Err(error) => failed.push(error),
+        }
     }
     crate::cmd::all_done(&failed)
 }
@@ -50,10 +53,7 @@ pub(crate) async fn remove(
     let tick = || meter.show(vec!["waiting for the tasks to stop".to_owned()], &mut printer());
     let removed = with_ticks(removal, tick).await;
     match removed {
-        Ok(true) => {
-            super::fork::note_volumes(stack, client, out).await;
-            Ok(())
-        }
+        Ok(true) => Ok(()),
         Ok(false) => {
             out.warn(format_args!("Nothing found in stack: {stack}"));
             Ok(())

@@ -68,13 +68,48 @@ pub(super) async fn run(args: &Rm, client: &Client, out: &mut Printer) -> anyhow
             Some((cluster, tracked)) => removal(cluster, tracked, args.force)?,
             None => node.map_or(Removal::Here, |node| Removal::On(node, name.to_owned())),
         };
-        Ok(match removal {
-            Removal::Here => client.remove_volume(name, missing).await?,
-            Removal::On(node, copy) => client.remove_volume_of(node, &copy, missing).await?,
-            Removal::Forget(id) => client.forget_volume(id).await?,
-        })
+        carry_out(removal, name, missing, client).await
     };
     crate::cmd::each_with_warnings(&args.volumes, out, remove).await
+}
+
+/// Removes a volume as `swarm volume rm` does. If each node has its own, it removes all of them.
+/// Returns warnings.
+pub(crate) async fn remove_everywhere(
+    cluster: &ClusterVolumes,
+    name: &str,
+    client: &Client,
+) -> anyhow::Result<Vec<String>> {
+    let holders = Vec::from_iter(cluster.nodes.iter().filter(|node| node.volume(name).is_some()));
+    if let Some(tracked) = cluster.volume(name)
+        && (tracked.volume.scope == VolumeScope::Single || holders.is_empty())
+    {
+        return carry_out(removal(cluster, tracked, false)?, name, Missing::Ignore, client).await;
+    }
+    if let Some(down) = holders.iter().find(|node| !cluster.is_ready(node.id)) {
+        let host = cluster.host(down.id);
+        bail!(
+            "volume {name} cannot be deleted: it has a copy on {host}, which is down; start the node"
+        );
+    }
+    let mut warnings = Vec::new();
+    for node in holders {
+        warnings.extend(client.remove_volume_of(node.id, name, Missing::Ignore).await?);
+    }
+    Ok(warnings)
+}
+
+async fn carry_out(
+    removal: Removal,
+    name: &str,
+    missing: Missing,
+    client: &Client,
+) -> anyhow::Result<Vec<String>> {
+    Ok(match removal {
+        Removal::Here => client.remove_volume(name, missing).await?,
+        Removal::On(node, copy) => client.remove_volume_of(node, &copy, missing).await?,
+        Removal::Forget(id) => client.forget_volume(id).await?,
+    })
 }
 
 /// Removes a volume without a last snapshot, and then its other copies and its history. A volume in use

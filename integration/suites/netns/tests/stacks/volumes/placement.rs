@@ -197,6 +197,13 @@ volumes: {{shared: {{}}}}"
     let warns =
         |line: &str| line.contains("t_image: node ") && line.contains("is lost whenever a task");
     assert!(awaited.stderr.lines().any(warns), "{awaited}");
+
+    rig.refuses("down -p s -v", "add --yes");
+    rig.run("service create -d --name other --replicas 0 --mount src=s_shared,dst=/data db:1");
+    rig.run("down -p s -v --yes");
+    let left = rig.swarm("volume ls -q").ok().to_owned();
+    let is_left = volumes.map(|volume| left.lines().any(|it| it == volume));
+    assert_eq!(is_left, [true, false, false], "{left}");
 }
 
 #[test]
