@@ -191,7 +191,7 @@ pub(crate) fn problems(cx: &Context<'_>, answer: &mut v1::ListProblemsResponse) 
         // Plain containers belong to no stack.
         Ok(ProblemKind::ContainerCrashLoop) => show(cx, "", it).is_ok(),
         Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => {
-            it.advice.clear();
+            it.remedies.clear();
             foreign(cx, it).is_ok()
         }
         Ok(_) => show(cx, &it.stack.clone(), it).is_ok(),

@@ -16,6 +16,8 @@ pub enum HistoryOf<'a> {
     Volume(&'a str),
     /// All volumes of this stack.
     Stack(&'a str),
+    /// All volumes.
+    All,
 }
 
 impl Client {
@@ -30,10 +32,11 @@ impl Client {
         of: HistoryOf<'a>,
     ) -> BoxFuture<'a, Result<Vec<HistorySnapshot>, ClientError>> {
         Box::pin(async move {
-            let subject = Some(match of {
-                HistoryOf::Volume(name) => Subject::Volume(name.to_owned()),
-                HistoryOf::Stack(name) => Subject::Stack(name.to_owned()),
-            });
+            let subject = match of {
+                HistoryOf::Volume(name) => Some(Subject::Volume(name.to_owned())),
+                HistoryOf::Stack(name) => Some(Subject::Stack(name.to_owned())),
+                HistoryOf::All => None,
+            };
             let request = v1::ListVolumeHistoryRequest { node: field::put_id(node), subject };
             let mut tasks = self.task_service();
             let answer = self.read_once(tasks.list_volume_history(request), LIST_DEADLINE).await?;

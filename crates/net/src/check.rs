@@ -44,7 +44,8 @@ pub async fn check_firewall(options: &Options) -> Vec<Lack> {
         let mut socket = Socket::open().map_err(failed)?;
         let closed = firewall::closed(&mut socket, &bridge).map_err(failed)?;
         let closed = closed.iter().map(HostFault::to_fault);
-        let mut found = Vec::from_iter(closed.map(|it| Lack { what: it.text, fix: it.advice }));
+        let mut found =
+            Vec::from_iter(closed.map(|it| Lack { what: it.text, fix: it.advice.to_string() }));
         found.extend(firewall::doubtful(&mut socket, &bridge).map_err(failed)?);
         Ok(found)
     });

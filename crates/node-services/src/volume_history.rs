@@ -12,11 +12,10 @@ pub(crate) async fn list(
     local: &LocalNode,
     request: v1::ListVolumeHistoryRequest,
 ) -> Result<v1::ListVolumeHistoryResponse, Status> {
-    let missing = || Status::invalid_argument("name a volume or a stack");
-    let subject = request.subject.ok_or_else(missing)?;
-    let is_wanted = |it: &&HistorySnapshot| match &subject {
-        Subject::Volume(name) => it.name == *name,
-        Subject::Stack(name) => it.stack == *name,
+    let is_wanted = |it: &&HistorySnapshot| match &request.subject {
+        Some(Subject::Volume(name)) => it.name == *name,
+        Some(Subject::Stack(name)) => it.stack == *name,
+        None => true,
     };
     let all = local.runtime.history().await.map_err(|error| refused(&error))?;
     Ok(v1::ListVolumeHistoryResponse {

@@ -166,6 +166,22 @@ pub(crate) mod same {
     }
 }
 
+/// Advice, as the list of its remedies.
+pub(crate) mod remedies {
+    use swarm_types::advice::{Advice, Remedy};
+
+    use super::Decoded;
+    use crate::v1;
+
+    pub(crate) fn enc(it: &Advice) -> Vec<v1::Remedy> {
+        it.remedies().iter().map(v1::Remedy::from).collect()
+    }
+
+    pub(crate) fn dec(it: Vec<v1::Remedy>, _: &str) -> Decoded<Advice> {
+        Ok(Advice::of(it.into_iter().map(Remedy::from)))
+    }
+}
+
 /// A required field.
 pub(crate) mod need {
     use super::{DecodeError, Decoded};

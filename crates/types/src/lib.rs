@@ -45,6 +45,7 @@
 #![warn(missing_docs)]
 
 pub mod address;
+pub mod advice;
 pub mod apparmor;
 pub mod archive;
 pub mod backup_snapshot;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
+use crate::advice::Advice;
 use crate::fault::Fault;
 use crate::{NodeId, Timestamp};
 
@@ -26,8 +27,8 @@ pub struct Problem {
     pub since: Option<Timestamp>,
     /// One line for people, which names the object.
     pub text: String,
-    /// What to do, with commands in backticks; may be empty. An effect has none if fixing its cause is enough.
-    pub advice: String,
+    /// The remedies, least destructive first. An effect has none if fixing its cause is enough.
+    pub advice: Advice,
     /// Key of the problem that causes this one, such as a node that is down. That problem has no cause.
     pub cause: Option<String>,
     /// The reported fault that `text` quotes, with its causes; `None` if `kind` says it all. `text` must
@@ -41,8 +42,8 @@ impl Problem {
     #[must_use]
     pub fn with_fault(mut self, fault: impl Into<Fault>) -> Self {
         let fault = fault.into();
-        if !fault.best_advice().is_empty() {
-            fault.best_advice().clone_into(&mut self.advice);
+        if let Some(advice) = fault.first_advice() {
+            self.advice.clone_from(advice);
         }
         Self { fault: fault.chain().find(|it| !it.code.is_empty()).cloned(), ..self }
     }

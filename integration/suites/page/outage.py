@@ -57,6 +57,8 @@ class Outage(PageTest):
         screenshots.shoot(page, os.environ["SCREENSHOTS"], "overview-outage")
         outage.get_by_role("button", name=button).click()
         expect(page.get_by_role("dialog")).to_contain_text("Make sure that w1 is off")
+        name = page.get_by_role("dialog").locator("label code").inner_text()
+        page.get_by_role("dialog").get_by_role("textbox").fill(name)
         page.get_by_role("dialog").get_by_role("button", name=button).click()
 
         expect(page.locator("[data-name=blog_db]")).to_contain_text("1 of 1")

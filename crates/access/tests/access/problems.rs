@@ -29,7 +29,8 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
     let check =
         TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.to_owned()), access: None };
     problems[1..3].iter_mut().for_each(|it| it.fault = Some(field::put_fault(&check)));
-    "with the volume blog_data".clone_into(&mut problems[0].advice);
+    let action = "with the volume blog_data".to_owned();
+    problems[0].remedies = vec![v1::Remedy { action, ..v1::Remedy::default() }];
     problems[2].cause = Some("blog".to_owned());
     let whole = v1::ListProblemsResponse { problems }.encode_to_vec();
     let call = call("/swarm.v1.Control/ListProblems");

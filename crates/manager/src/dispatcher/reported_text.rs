@@ -171,11 +171,12 @@ mod tests {
         ] {
             let text = || reported.to_owned();
             let known = TaskFault::ImageMissing { image: text(), output: Output(text()) };
-            let unknown = Fault { code: text(), text: text(), advice: text(), ..Fault::default() };
+            let unknown =
+                Fault { code: text(), text: text(), advice: text().into(), ..Fault::default() };
 
             assert_eq!(cleaned(known).message(), format!("no such image: {expected}: {expected}"));
             let unknown = cleaned(unknown.into()).to_fault();
-            assert_eq!([unknown.code, unknown.text, unknown.advice], [expected; 3]);
+            assert_eq!([unknown.code, unknown.text, unknown.advice.to_string()], [expected; 3]);
         }
     }
 
@@ -195,7 +196,7 @@ mod tests {
                 code: long(),
                 details,
                 text: long(),
-                advice: long(),
+                advice: long().into(),
                 output: long(),
                 cause,
             })

@@ -310,7 +310,7 @@ fn drop_needless_advice(statuses: &[VolumeStatus], all: &mut [Problem]) {
     let roots = all.iter().filter(|it| it.cause.is_none());
     let roots: BTreeMap<String, Problem> = roots.map(|it| (it.key.clone(), it.clone())).collect();
     let mut given: BTreeSet<(String, String)> =
-        roots.values().map(|it| (it.key.clone(), it.advice.clone())).collect();
+        roots.values().map(|it| (it.key.clone(), it.advice.to_string())).collect();
     for effect in all {
         let Some(root) = effect.cause.as_ref().and_then(|it| roots.get(it)) else { continue };
         let volume = || statuses.iter().find(|it| it.volume.name() == effect.object);
@@ -328,7 +328,7 @@ fn drop_needless_advice(statuses: &[VolumeStatus], all: &mut [Problem]) {
             }),
             _ => false,
         };
-        if !needs_action || !given.insert((root.key.clone(), effect.advice.clone())) {
+        if !needs_action || !given.insert((root.key.clone(), effect.advice.to_string())) {
             effect.advice.clear();
         }
     }

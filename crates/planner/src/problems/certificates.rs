@@ -87,7 +87,7 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
         _ => "see `swarm route ls`",
     };
     let fault = fault(format!("host/{name}"), ProblemKind::Certificate, name, &why.to_string());
-    Some(Problem { severity, since, advice: advice.to_owned(), ..fault }.with_fault(&why))
+    Some(Problem { severity, since, advice: advice.into(), ..fault }.with_fault(&why))
 }
 
 #[cfg(test)]

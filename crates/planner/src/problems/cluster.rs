@@ -35,7 +35,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
 
 fn of_cluster(kind: ProblemKind, severity: Severity, text: &str, advice: &str) -> Problem {
     let fault = fault(format!("cluster/{}", kind.as_str()), kind, "cluster", text);
-    Problem { severity, advice: advice.to_owned(), ..fault }
+    Problem { severity, advice: advice.into(), ..fault }
 }
 
 /// The manager may also be cut off from a majority that works, so the text names it.

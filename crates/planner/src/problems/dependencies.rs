@@ -23,7 +23,7 @@ fn problem(view: &Snapshot, service: &Service) -> Option<Problem> {
     let text = format!("service {name} has 0 replicas, but service {dependent} depends on it");
     Some(Problem {
         severity: Severity::Warning,
-        advice: format!("run `swarm service scale {name}=1`"),
+        advice: format!("run `swarm service scale {name}=1`").into(),
         ..service_fault(service, ProblemKind::ShortOfTasks, &text)
     })
 }

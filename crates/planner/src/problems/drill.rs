@@ -26,6 +26,6 @@ pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
     });
     let text = format!("this cluster is a drill: {LIMITS}");
     let drill = fault("cluster/drill".to_owned(), Drill, "cluster", &text);
-    warnings.push(Problem { advice: format!("to end it, {ENDING}"), ..drill });
+    warnings.push(Problem { advice: format!("to end it, {ENDING}").into(), ..drill });
     all.extend(warnings.into_iter().map(|it| Problem { severity: Severity::Warning, ..it }));
 }

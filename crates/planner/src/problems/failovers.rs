@@ -2,9 +2,11 @@
 //! stopped by an expired lease.
 
 use swarm_state::Snapshot;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::fault::{FailoverFault, ProtectionFault};
 use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::text::short_id;
 use swarm_types::{ClusterTime, Service, Volume};
 
 use super::volumes::{key, lost_writes_key, of_volume, standby_cause};
@@ -18,7 +20,7 @@ use crate::{VolumeState, VolumeStatus};
 
 pub(super) fn problems(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
-    let lost = volume.activity.old_copies.iter().filter_map(|old| lost_writes(view, volume, old));
+    let lost = volume.activity.old_copies.iter().filter_map(|old| lost_writes(view, status, old));
     let all = lost.chain(at_risk(view, status, now));
     all.map(|it| Problem { severity: Severity::Warning, ..it }).collect()
 }
@@ -44,7 +46,8 @@ pub(super) fn with_outlook(
 }
 
 /// Lasts until the old copy or its node is removed. The node itself removes a copy without such writes.
-fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Problem> {
+fn lost_writes(view: &Snapshot, status: &VolumeStatus, old: &OldCopy) -> Option<Problem> {
+    let volume = &*status.volume;
     let lost = old.lost_writes?;
     let node = view.node(&lost.node)?;
     let copy =
@@ -55,12 +58,37 @@ fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Proble
         volume.name(),
         lost.period()
     );
-    let advice = format!(
-        "when {host} is up and you do not need them: `swarm volume rm --node {host} {copy}`"
-    );
+    let rescue = match rescue_fork(view, status, old) {
+        Some(fork) => format!("read them in a fork: run `{fork}` in the stack's folder"),
+        None => format!("save them with `swarm volume export --node {host} -o {copy}.tar {copy}`"),
+    };
+    let advice = Advice::of([
+        Remedy::harmless(format!("when {host} is up, {rescue}")),
+        Remedy::losing(
+            Loss::RecentWrites,
+            format!("once you do not need them: `swarm volume rm --node {host} {copy}`"),
+            "deletes those writes",
+        ),
+    ]);
     let key = lost_writes_key(volume, old);
     let cause = view.is_down(node.id).then(|| nodes::key(node.id));
-    Some(Problem { cause, ..of_volume(volume, key, ProblemKind::Failover, &text, &advice) })
+    Some(Problem { cause, advice, ..of_volume(volume, key, ProblemKind::Failover, &text, "") })
+}
+
+/// The command that starts the volume's services on an old copy, beside production. `None` if the volume
+/// has no stack that can be forked.
+fn rescue_fork(view: &Snapshot, status: &VolumeStatus, old: &OldCopy) -> Option<String> {
+    let stack = &status.volume.stack;
+    if stack.is_empty() || view.fork_of(stack).is_some() {
+        return None;
+    }
+    let id = status.volume.old_copy_id(old)?;
+    let id = short_id(id.as_str());
+    let prefix = format!("{stack}_");
+    let services = status.services.iter().filter_map(|name| name.strip_prefix(&prefix));
+    // The stack's other volumes may have no snapshot from that time.
+    let fork = format!("swarm up -p rescue-{id} --data-from {stack} --snapshot {id} --partial");
+    Some(services.fold(fork, |command, service| format!("{command} {service}")))
 }
 
 /// Too few managers are a problem of their own, which neither ends nor begins again with an outage.
@@ -100,7 +128,7 @@ pub(super) fn ended_lease(view: &Snapshot, service: &Service, now: ClusterTime) 
             task.name()
         );
         Some(Problem {
-            advice: format!("run `systemctl start swarm` on {host}"),
+            advice: format!("run `systemctl start swarm` on {host}").into(),
             cause: nodes::cause(view, node.id),
             ..service_fault(service, ProblemKind::ShortOfTasks, &text)
         })

@@ -26,7 +26,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
 /// A fault if the job has a schedule. Otherwise a command has reported the problem.
 fn of_job(job: &Service, kind: ProblemKind, text: &str, advice: String) -> Problem {
     let severity = if job.spec.is_scheduled() { Severity::Fault } else { Severity::Warning };
-    Problem { severity, advice, ..service_fault(job, kind, text) }
+    Problem { severity, advice: advice.into(), ..service_fault(job, kind, text) }
 }
 
 fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {

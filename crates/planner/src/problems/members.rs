@@ -25,7 +25,8 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
         Some(Problem {
             key: key(name),
             severity: Severity::Warning,
-            advice: format!("bring the member back or replace it; see `swarm service ps {name}`"),
+            advice: format!("bring the member back or replace it; see `swarm service ps {name}`")
+                .into(),
             cause: of_node.or_else(|| Some(fault.key.clone())),
             ..fault
         })
@@ -69,7 +70,7 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
     Some(Problem {
         key: format!("{}/spread", fault.key),
         severity: Severity::Warning,
-        advice: format!("run `swarm volume move {} {host}`", volume.name()),
+        advice: format!("run `swarm volume move {} {host}`", volume.name()).into(),
         ..fault
     })
 }
@@ -104,7 +105,7 @@ pub(super) fn explain_delay(
     match blocked_copy(view, volume, kind, group_size, observed.now) {
         Some((service, over)) if !has_failed && problem.cause.is_none() => Problem {
             text: format!("{}; {}", problem.text, over.status()),
-            advice: format!("bring the member back or replace it{remedy}"),
+            advice: format!("bring the member back or replace it{remedy}").into(),
             cause: Some(key(&service.spec.annotations.name)),
             ..problem
         },

@@ -48,5 +48,5 @@ fn killed(view: &Snapshot, node: &Node, kill: OomKill) -> Option<Problem> {
         service.spec.annotations.name, node.description.hostname
     );
     let problem = service_fault(service, ProblemKind::OomKill, &text);
-    Some(Problem { key: format!("{}/oom", problem.key), advice: advice.to_owned(), ..problem })
+    Some(Problem { key: format!("{}/oom", problem.key), advice: advice.into(), ..problem })
 }

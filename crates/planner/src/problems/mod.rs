@@ -28,6 +28,7 @@ mod survived;
 mod unprotected;
 mod volume_users;
 mod volumes;
+mod weak_links;
 mod wording;
 
 use swarm_state::Snapshot;
@@ -51,6 +52,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(volumes::problems(view, observed, &statuses));
     all.extend(history::problems(view, observed, &statuses));
     all.extend(busy_rounds::problems(view));
+    all.extend(weak_links::problems(view, &statuses));
     all.extend(volume_users::second_writers(view, &statuses));
     all.extend(statuses.iter().filter_map(volume_users::unused));
     all.extend(volume_users::unrecorded(view));

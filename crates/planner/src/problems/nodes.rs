@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::constraint::WAIVER_LABEL;
 use swarm_types::defaults::EXPIRED_CERT_GRACE;
 use swarm_types::fault::{Fault, HostFault, NodeFault};
@@ -18,8 +19,11 @@ use super::wording::{fault, in_words};
 use super::{pools, space};
 use crate::node_names::hostname;
 use crate::volumes::failover::is_pending;
+use crate::volumes::recovery::{forced_reset, is_stranded};
 use crate::{VolumeStatus, recovery_advice};
 
+/// Maximum number of resets in the advice. The next ones appear when these are done.
+const MAX_RESETS: usize = 5;
 const SEE_JOURNAL: &str = "see `journalctl --unit swarm` on it";
 
 /// Key of the problem that the node, or its manager, does not answer. The keys of problems that are only
@@ -48,9 +52,9 @@ pub(super) fn problems(
     volumes: &[VolumeStatus],
 ) -> Vec<Problem> {
     let mut all = Vec::new();
-    let mut by_node = BTreeMap::<_, Vec<&str>>::new();
+    let mut by_node = BTreeMap::<_, Vec<&VolumeStatus>>::new();
     for status in volumes.iter().filter(|it| it.volume.copy.has_data()) {
-        by_node.entry(status.node).or_default().push(status.volume.name());
+        by_node.entry(status.node).or_default().push(status);
     }
     for node in view.nodes().map(Arc::as_ref) {
         if node.status.state != NodeState::Ready {
@@ -64,6 +68,7 @@ pub(super) fn problems(
         all.extend(waiver(view, node));
         all.extend(disk(node).map(|it| space::explain(view, node, it)));
         all.extend(pools::problem(view, node));
+        all.extend(pools::unused(view, node));
         all.extend(node.description.host.exposed_ports.iter().map(|it| exposed(node, *it)));
         all.extend(certificate(node, observed));
         all.extend(
@@ -86,46 +91,86 @@ pub(super) fn of_node(
         hostname => hostname,
     };
     let fault = fault(key(node.id) + suffix, kind, name, &format!("node {name}{text}"));
-    Problem { node: Some(node.id), advice: advice.to_owned(), ..fault }
+    Problem { node: Some(node.id), advice: advice.into(), ..fault }
 }
 
 fn of_reported(node: &Node, suffix: &str, kind: ProblemKind, fault: Fault) -> Problem {
     of_node(node, suffix, kind, &format!(": {fault}"), "").with_fault(fault)
 }
 
-/// `volumes` are the names of those whose data is on the node.
-fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str]) -> Problem {
+/// `volumes` are those whose data is on the node.
+fn down(
+    view: &Snapshot,
+    observed: &Observations,
+    node: &Node,
+    volumes: &[&VolumeStatus],
+) -> Problem {
     let status = &node.status;
     let mut text = match &status.fault {
         None => format!(" is {}", status.state.as_str()),
         Some(fault) => format!(" is {} ({fault})", status.state.as_str()),
     };
-    let expired_for = expired_for(node, observed);
-    if let Some(age) = expired_for {
+    if let Some(age) = expired_for(node, observed) {
         text = format!("{text}, and its certificate expired {} ago", in_words(age));
     }
-    let is_failing_over = |name: &&str| {
-        view.volume_by_name(name).is_some_and(|it| is_pending(view, it, observed.now))
-    };
     let advice = if view.cluster().is_some_and(|it| it.is_former_node(node)) {
         former_node_advice(view, node, volumes)
-    } else if volumes.iter().any(is_failing_over) {
-        // A forced failover would not wait for the lease, and a removal would prevent the automatic one.
-        "wait for the automatic failover".to_owned()
     } else {
-        let if_lost =
-            recovery_advice(view, node.id).unwrap_or_else(|| removal(view, node, volumes));
-        // A manager signs its own certificate when it starts.
-        if !node.is_manager() && expired_for.is_some_and(|age| age > EXPIRED_CERT_GRACE) {
-            format!("{}; {if_lost}", renewal(node))
-        } else {
-            let if_moved = new_address(view, node).map(|it| format!("; {it}")).unwrap_or_default();
-            format!("{}; {if_lost}{if_moved}", revival(node))
-        }
+        down_advice(view, observed, node, volumes)
     };
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
     let fault = status.fault.as_ref().map(Fault::from);
-    Problem { since, fault, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
+    Problem { since, fault, advice, ..of_node(node, "", ProblemKind::NodeDown, &text, "") }
+}
+
+fn down_advice(
+    view: &Snapshot,
+    observed: &Observations,
+    node: &Node,
+    volumes: &[&VolumeStatus],
+) -> Advice {
+    let is_failing_over = |status: &&VolumeStatus| is_pending(view, &status.volume, observed.now);
+    let needs_reset = |status: &&VolumeStatus| {
+        !status.services.is_empty() && !is_failing_over(status) && is_stranded(view, &status.volume)
+    };
+    let stranded = volumes.iter().copied().filter(needs_reset).take(MAX_RESETS);
+    let resets = Vec::from_iter(stranded.map(|status| forced_reset(view, &status.volume)));
+    let comeback = comeback(view, observed, node);
+    // A forced failover would not wait for the lease, and a removal would prevent the automatic one.
+    if volumes.iter().any(is_failing_over) {
+        if resets.is_empty() {
+            return "wait for the automatic failover".into();
+        }
+        let comeback = format!("{comeback}; only some of its volumes fail over automatically");
+        return Advice::of([Remedy::harmless(comeback)].into_iter().chain(resets));
+    }
+    let mut remedies = vec![Remedy::harmless(comeback)];
+    remedies.extend(recovery(view, node));
+    // A removal would leave the services of its volumes down, so it comes after they have left.
+    if remedies.len() == 1 && resets.is_empty() {
+        remedies.push(removal(view, node, volumes));
+    }
+    // A node that isn't down may only be restarting.
+    if view.is_down(node.id) {
+        remedies.extend(resets);
+    }
+    Advice::of(remedies)
+}
+
+/// How to get the node back, with all its data.
+fn comeback(view: &Snapshot, observed: &Observations, node: &Node) -> String {
+    let has_expired = expired_for(node, observed).is_some_and(|age| age > EXPIRED_CERT_GRACE);
+    // A manager signs its own certificate when it starts.
+    if has_expired && !node.is_manager() {
+        return renewal(node);
+    }
+    let if_moved = new_address(view, node).map(|it| format!("; {it}")).unwrap_or_default();
+    revival(node) + &if_moved
+}
+
+fn recovery(view: &Snapshot, node: &Node) -> Option<Remedy> {
+    let action = recovery_advice(view, node.id)?;
+    Some(Remedy::losing(Loss::RecentWrites, action, "loses the writes that only this host has"))
 }
 
 /// How long ago the last certificate that the node reported has expired; `None` while it is valid.
@@ -164,23 +209,30 @@ fn new_address(view: &Snapshot, node: &Node) -> Option<String> {
     Some(format!("if the manager's address has changed, run `swarm join {address}` on the node"))
 }
 
-fn removal(view: &Snapshot, node: &Node, volumes: &[&str]) -> String {
+fn removal(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -> Remedy {
     let command = node.removal_command(view.namesakes(node), volumes.len());
-    match volumes {
-        [] => format!("if the host is lost: `{command}`"),
-        names => {
-            format!(
-                "if the host is lost, with the data of volumes {}: `{command}`",
-                names.join(", ")
-            )
-        }
+    let action = format!("if the host is lost: `{command}`");
+    if !volumes.is_empty() {
+        let names = Vec::from_iter(volumes.iter().map(|status| status.volume.name())).join(", ");
+        return Remedy::losing(
+            Loss::NodeData,
+            action,
+            format!("gives up the data of volumes {names}"),
+        );
     }
+    let cost = if node.is_manager() {
+        "leaves one manager fewer; automatic failover needs three"
+    } else {
+        "leaves one node fewer for tasks and standby copies"
+    };
+    Remedy::losing(Loss::Protection, action, cost)
 }
 
 /// A user restores a cluster because hosts are lost, so the advice omits starting them.
-fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&str]) -> String {
-    let recovery = recovery_advice(view, node.id).map(|it| format!("{it}; ")).unwrap_or_default();
-    format!("{recovery}it has not connected since the restore; {}", removal(view, node, volumes))
+fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -> Advice {
+    let mut removal = removal(view, node, volumes);
+    removal.action.insert_str(0, "it has not connected since the restore; ");
+    Advice::of(recovery(view, node).into_iter().chain([removal]))
 }
 
 /// It has the key of [`down`], which it follows while the effects last.
@@ -279,9 +331,16 @@ fn disk(node: &Node) -> Option<Problem> {
         disks.map(|it| format!("the disk with {} is {} % full", it.dir, it.percent_used)).collect();
     (!disks.is_empty()).then(|| {
         let text = format!(": {}", disks.join(", and "));
-        let advice = "`swarm image prune --all` and `swarm volume prune` on it";
-        let nearly_full = of_node(node, "/disk", ProblemKind::Disk, &text, advice);
-        Problem { severity: Severity::Warning, ..nearly_full }
+        let advice = Advice::of([
+            Remedy::harmless("`swarm image prune --all` on it"),
+            Remedy::losing(
+                Loss::OldData,
+                "`swarm volume prune` on it",
+                "deletes the anonymous volumes that nothing uses",
+            ),
+        ]);
+        let nearly_full = of_node(node, "/disk", ProblemKind::Disk, &text, "");
+        Problem { severity: Severity::Warning, advice, ..nearly_full }
     })
 }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::fault::CopyFault;
+use swarm_types::object::pool::pool_leftovers;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::binary_size;
 use swarm_types::{Node, NodeId, Volume};
@@ -11,6 +13,8 @@ use swarm_types::{Node, NodeId, Volume};
 use super::{nodes, space};
 use crate::volumes::pool::is_pooled;
 
+/// Bytes of old data from which a pool that no volume needs is worth a warning.
+const NOTABLE_LEFTOVERS: u64 = 256 << 20;
 const SUFFIX: &str = "/pool";
 /// Maximum number of volumes that a list names.
 const MAX_NAMED: usize = 10;
@@ -53,7 +57,7 @@ pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
         text += &format!("; its unavailable copies include {}", named.join(", "));
     }
     let advice = format!(
-        "free space on its disk, or move or remove volumes that `swarm volume ls --node {}` lists",
+        "free space on its disk, or move volumes that `swarm volume ls --node {}` lists",
         node.reference(view.namesakes(node))
     );
     let problem = nodes::of_node(node, SUFFIX, ProblemKind::Disk, &text, &advice);
@@ -74,6 +78,30 @@ fn shortage(view: &Snapshot, node: &Node) -> Option<Problem> {
     let problem = nodes::of_node(node, SUFFIX, ProblemKind::Disk, text, "");
     let problem = space::explain(view, node, problem);
     Some(Problem { severity: Severity::Warning, cause: nodes::cause(view, node.id), ..problem })
+}
+
+/// A pool that all volumes have left. It stays until its last snapshot and old copy have expired.
+pub(super) fn unused(view: &Snapshot, node: &Node) -> Option<Problem> {
+    let pool = node.pool.as_ref()?;
+    if pool.used < NOTABLE_LEFTOVERS {
+        return None;
+    }
+    pool_leftovers(node, view.volumes().map(AsRef::as_ref))?;
+    let text = format!(
+        ": no volume uses its pool file of {}, which only keeps old snapshots and copies",
+        binary_size(pool.size)
+    );
+    let host = node.reference(view.namesakes(node));
+    let advice = Advice::of([
+        Remedy::harmless("wait until they expire, and the file goes with them"),
+        Remedy::losing(
+            Loss::OldData,
+            format!("free the space now with `swarm volume free-pool {host}`"),
+            "deletes them, so no volume can go back to those states",
+        ),
+    ]);
+    let problem = nodes::of_node(node, "/unused_pool", ProblemKind::Disk, &text, "");
+    Some(Problem { severity: Severity::Warning, advice, ..problem })
 }
 
 /// A clause that names the affected volumes; empty without any.

@@ -27,10 +27,12 @@ pub(super) fn failed_update(
     let advice = format!("see `swarm service ps {NAME}`");
     let mut problem = update_warning(service, &text, advice).with_fault(fault);
     if let Some(at) = failed.retry_at() {
-        problem.advice += &format!(
-            ". The cluster tries again in {}; `swarm service update --force {NAME}` does so now",
+        problem.advice = format!(
+            "{}. The cluster tries again in {}; `swarm service update --force {NAME}` does so now",
+            problem.advice,
             in_words(at.since(now))
-        );
+        )
+        .into();
     }
     Some(problem)
 }

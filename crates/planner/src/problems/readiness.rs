@@ -40,7 +40,7 @@ fn no_ready_task(view: &Snapshot, observed: &Observations, service: &Service) ->
         since: Some(observed.wall(since)),
         advice: format!(
             "see `swarm service logs {name}`, and try the command of the label swarm.readiness.command in a task"
-        ),
+        ).into(),
         ..fault
     })
 }

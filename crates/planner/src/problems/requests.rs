@@ -26,7 +26,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
         let fault = service_fault(service, ProblemKind::RouteFailing, &text).with_fault(&why);
         let problem = Problem {
             key: format!("route/{address}"),
-            advice,
+            advice: advice.into(),
             cause: Some(closed_route(view, service).map_or(fault.key, |it| it.key)),
             ..fault
         };

@@ -49,7 +49,7 @@ pub(super) fn add_problems(
         match review.tasks(service) {
             Some(Verdict::Problem(mut problem)) => {
                 if let Some(advice) = folders::advice(view, service) {
-                    problem.advice = advice;
+                    problem.advice = advice.into();
                 }
                 all.push(problem);
             }
@@ -119,7 +119,7 @@ impl<'v> Review<'v> {
         }
         let text = format!("service {name} runs no task: {}", no_suitable_node(service));
         Some(Problem {
-            advice: "see `swarm node ls`; correct its constraints, or label a node".to_owned(),
+            advice: "see `swarm node ls`; correct its constraints, or label a node".into(),
             cause: tasks().find_map(|task| nodes::cause(view, task.node?)),
             ..service_fault(service, ProblemKind::ShortOfTasks, &text)
         })
@@ -144,7 +144,7 @@ impl<'v> Review<'v> {
         let text = format!("service {name} is in a crash loop{place}{memory}{why}");
         let problem = Problem {
             since: Some(self.observed.wall(since)),
-            advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`"),
+            advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`").into(),
             cause: last.and_then(|task| nodes::cause(self.view, task.node?)),
             ..service_fault(service, ProblemKind::CrashLoop, &text)
         };
@@ -183,7 +183,7 @@ impl<'v> Review<'v> {
                 Some(access) => access.to_fault().advice,
                 None => format!(
                     "see `swarm service logs {name}`; `swarm task restart {reference}` replaces the task"
-                ),
+                ).into(),
             },
             fault: task.status.fault.as_ref().map(Fault::from),
             ..service_fault(service, ProblemKind::Unhealthy, &text)
@@ -204,9 +204,9 @@ impl<'v> Review<'v> {
                 advice: if gap.obstacle.is_final() {
                     format!(
                         "see `swarm service ps {name}`; `swarm service update --force {name}` starts it again"
-                    )
+                    ).into()
                 } else {
-                    format!("see `swarm service ps {name}`")
+                    format!("see `swarm service ps {name}`").into()
                 },
                 cause,
                 ..service_fault(service, ProblemKind::ShortOfTasks, &text)
@@ -410,7 +410,7 @@ fn failed_deployment(
         severity: if is_broken { Severity::Fault } else { Severity::Warning },
         stack: stack.to_owned(),
         since: Some(deployment.meta.wall_updated_at()),
-        advice,
+        advice: advice.into(),
         cause,
         fault: failure.map(|it| it.fault.to_fault()),
         ..fault(key, ProblemKind::DeploymentFailed, stack, &text)

@@ -2,6 +2,7 @@
 
 use swarm_state::Snapshot;
 use swarm_types::Node;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::object::space::{self, HolderKind, SpaceHolder};
 use swarm_types::problem::Problem;
 use swarm_types::text::binary_size;
@@ -31,7 +32,7 @@ pub(super) fn explain(view: &Snapshot, node: &Node, problem: Problem) -> Problem
     let others = all.iter().filter(|it| Some(*it) != largest_set_aside);
     let advised = largest_set_aside.into_iter().chain(others);
     let advised = advised.filter_map(|it| advice(view, node, it)).take(MAX_ADVISED);
-    let advice = Vec::from_iter(advised).join("; ");
+    let advice = Advice::of(advised);
     Problem {
         text: format!("{}; the disk holds {summary}", problem.text),
         advice: if advice.is_empty() { problem.advice } else { advice },
@@ -54,30 +55,36 @@ fn is_old_copy(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> bool {
     !volume.is_current_copy(node.id, name, copy.mark) && volume.old_copy(name, copy.mark).is_some()
 }
 
-fn advice(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> Option<String> {
+fn advice(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> Option<Remedy> {
     let size = binary_size(holder.bytes);
     let volume = &holder.volume;
     Some(match holder.kind {
         HolderKind::SetAside => holder.expiry_advice()?,
         // Copies in progress and the parents of transfers go by themselves.
         HolderKind::Volume if volume.is_empty() => return None,
-        HolderKind::Volume if is_old_copy(view, node, holder) => format!(
-            "the old copy {volume} holds {size}: if you no longer need it, run `swarm volume rm \
-             --node {} {volume}`",
-            node.reference(view.namesakes(node))
+        HolderKind::Volume if is_old_copy(view, node, holder) => Remedy::losing(
+            Loss::OldData,
+            format!(
+                "the old copy {volume} holds {size}: if you no longer need it, run `swarm volume rm \
+                 --node {} {volume}`",
+                node.reference(view.namesakes(node))
+            ),
+            "deletes the writes that only this copy has",
         ),
-        HolderKind::Volume => {
-            format!("volume {volume} holds {size}: delete files in it, or move it")
-        }
-        HolderKind::History => {
-            format!("the history of volume {volume} holds {size}: shorten its period")
-        }
-        HolderKind::Other if !volume.is_empty() => {
-            format!("volume {volume} has too many files to measure, and holds up to {size}")
-        }
-        HolderKind::Other => {
-            format!("images, logs and other files hold {size}: try `swarm image prune --all` on it")
-        }
+        HolderKind::Volume => Remedy::harmless(format!(
+            "volume {volume} holds {size}: move it, or delete files in it"
+        )),
+        HolderKind::History => Remedy::losing(
+            Loss::OldData,
+            format!("the history of volume {volume} holds {size}: shorten its period"),
+            "deletes its oldest snapshots",
+        ),
+        HolderKind::Other if !volume.is_empty() => Remedy::harmless(format!(
+            "volume {volume} has too many files to measure, and holds up to {size}"
+        )),
+        HolderKind::Other => Remedy::harmless(format!(
+            "images, logs and other files hold {size}: try `swarm image prune --all` on it"
+        )),
         // The pool returns what it can by itself.
         HolderKind::Spare => return None,
     })

@@ -132,7 +132,7 @@ fn of_stack(view: &Snapshot, stack: &str, data: &StackData<'_>, now: Timestamp) 
     }
     let text = format!("stack {stack} has unprotected data: {}", parts.join("; "));
     let problem = fault(format!("stack/{stack}/not_saved"), ProblemKind::NotSaved, stack, &text);
-    Problem { stack: stack.to_owned(), advice, ..problem }
+    Problem { stack: stack.to_owned(), advice: advice.into(), ..problem }
 }
 
 fn describe(volumes: &[&Volume], now: Timestamp) -> String {

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::Service;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::volume_names::original;
 
 use super::nodes;
-use super::volumes::{key, of_volume};
+use super::volumes::{export, key, of_volume, removal};
 use super::wording::fault;
 use crate::VolumeStatus;
 use crate::mounts::Mounter;
@@ -98,7 +99,7 @@ fn problem(view: &Snapshot, data: &Data, writer: &Service, names: &str, advice: 
     Problem {
         severity: Severity::Warning,
         stack: stack.to_owned(),
-        advice,
+        advice: advice.into(),
         ..fault(
             format!("{subject}/second_writer"),
             ProblemKind::SecondWriter,
@@ -114,22 +115,24 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     let has_data = volume.scope == VolumeScope::PerNode || volume.copy.has_data();
     (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
         let text = format!("volume {name} is not mounted by any service");
-        let advice = if volume.anonymous_path.is_empty() {
+        let keep = if volume.anonymous_path.is_empty() {
             format!(
-                "mount it again ({}), or remove it if you do not need it; `swarm volume inspect \
-                 {name}` shows where it is",
+                "mount it again ({}); `swarm volume inspect {name}` shows where it is",
                 how_to_mount(name, &volume.stack)
             )
         } else {
             format!(
-                "it was the anonymous volume at {}; if you don't need its data, run `swarm volume rm \
-                 {name}`",
+                "it was the anonymous volume at {}; to keep its files, run `swarm volume export -o \
+                 FILE {name}`",
                 volume.anonymous_path
             )
         };
+        let remove = format!("if you don't need its data, run `swarm volume rm {name}`");
+        let remove = Remedy::losing(Loss::VolumeData, remove, "deletes its data");
+        let advice = Advice::of([Remedy::harmless(keep), remove]);
         let key = format!("{}/unused_volume", key(volume));
         let kind = ProblemKind::UnusedVolume;
-        Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, &text, &advice) }
+        Problem { severity: Severity::Warning, advice, ..of_volume(volume, key, kind, &text, "") }
     })
 }
 
@@ -147,23 +150,19 @@ pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
             let host = node.reference(view.namesakes(node));
             let key = format!("{}/unused_volume/{name}", nodes::key(node.id));
             let (what, keep) = match original(name) {
-                Some(volume) => (
-                    format!("is a copy left from a former volume {volume}"),
-                    format!(
-                        "to keep its files: `swarm volume export --node {host} -o FILE {name}`"
-                    ),
-                ),
+                Some(volume) => {
+                    (format!("is a copy left from a former volume {volume}"), export(&host, name))
+                }
                 None => (
                     "has data that this cluster has no record of".to_owned(),
-                    "deploy a service that mounts it, and adopt the copy as `swarm doctor` then \
-                     advises"
-                        .to_owned(),
+                    Remedy::harmless(
+                        "deploy a service that mounts it, and adopt the copy as `swarm doctor` then \
+                         advises",
+                    ),
                 ),
             };
             let text = format!("volume {name} on {host} {what}, and no service mounts it");
-            let advice = format!(
-                "{keep}; if you do not need its data: `swarm volume rm --node {host} {name}`"
-            );
+            let advice = Advice::of([keep, removal(&host, name)]);
             let problem = fault(key, ProblemKind::UnusedVolume, name, &text);
             all.push(Problem { severity: Severity::Warning, advice, ..problem });
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::fault::{Fault, ProtectionFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::old_copy::OldCopy;
@@ -90,7 +91,7 @@ pub(super) fn of_volume(
     advice: &str,
 ) -> Problem {
     let fault = fault(key, kind, volume.name(), text);
-    Problem { stack: volume.stack.clone(), advice: advice.to_owned(), ..fault }
+    Problem { stack: volume.stack.clone(), advice: advice.into(), ..fault }
 }
 
 /// A fault only while a service mounts the volume.
@@ -215,12 +216,23 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             let why = volume.why_left(name, mark);
             let text =
                 format!("volume {name} on {host} is a stale copy, which no task uses: {why}");
-            let advice = format!(
-                "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
-            );
-            let stale = of_volume(volume, key, ProblemKind::StaleCopy, &text, &advice);
-            all.push(Problem { severity: Severity::Warning, ..stale });
+            let advice = Advice::of([export(&host, name), removal(&host, name)]);
+            let stale = of_volume(volume, key, ProblemKind::StaleCopy, &text, "");
+            all.push(Problem { severity: Severity::Warning, advice, ..stale });
         }
     }
     all
+}
+
+/// Saves the files of a copy that no task uses.
+pub(super) fn export(host: &str, copy: &str) -> Remedy {
+    Remedy::harmless(format!(
+        "to keep its files: `swarm volume export --node {host} -o FILE {copy}`"
+    ))
+}
+
+/// Deletes a copy that no task uses.
+pub(super) fn removal(host: &str, copy: &str) -> Remedy {
+    let action = format!("if you do not need its data: `swarm volume rm --node {host} {copy}`");
+    Remedy::losing(Loss::OldData, action, "deletes that copy, which may have newer writes")
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swarm_types::Service;
+use swarm_types::advice::Advice;
 use swarm_types::fault::{Fault, TaskFault};
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
@@ -22,7 +23,7 @@ pub(super) fn fault(key: String, kind: ProblemKind, object: &str, text: &str) ->
         stack: String::new(),
         since: None,
         text: short_digests(&text.replace(char::is_control, " ")),
-        advice: String::new(),
+        advice: Advice::default(),
         cause: None,
         fault: None,
     }
@@ -68,7 +69,7 @@ pub(super) fn update_warning(service: &Service, text: &str, advice: String) -> P
     Problem {
         key: format!("{}/update", fault.key),
         severity: Severity::Warning,
-        advice,
+        advice: advice.into(),
         cause: Some(service_key(&service.spec.annotations.name)),
         ..fault
     }
@@ -86,8 +87,8 @@ pub(super) fn of_faults(
     let first = faults.next()?;
     let others = Vec::from_iter(faults);
     let text = others.iter().fold(first.to_string(), |text, it| format!("{text}; {}", it.text));
-    let advice = others.iter().map(Fault::best_advice).find(|it| !it.is_empty()).unwrap_or("");
-    Some(Problem { advice: advice.to_owned(), ..fault(key, kind, object, &text) }.with_fault(first))
+    let advice = others.iter().find_map(Fault::first_advice).cloned().unwrap_or_default();
+    Some(Problem { advice, ..fault(key, kind, object, &text) }.with_fault(first))
 }
 
 /// A duration inside of a sentence, such as `3 days`.

@@ -350,7 +350,7 @@ pub(crate) fn check_move(
 pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<String> {
     let home = Home::of_spec(view, &service.spec)?;
     if let Some(fault) = home.fault(view) {
-        return Some(fault.to_fault().advice);
+        return Some(fault.to_fault().advice.to_string());
     }
     let tasks = view.tasks_of_service(&service.id);
     let last = tasks.filter(|it| it.status.fault.is_some() || it.has_run());

@@ -1,13 +1,14 @@
 //! Finds the node with the data of a `single` volume, from the state and the reports of nodes.
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{Remedy, VolumeFault};
+use swarm_types::advice::{Advice, Loss, Remedy};
+use swarm_types::fault::VolumeFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::{Node, NodeId, Volume, VolumeId};
 
 use super::orphan::orphaned_writer;
-use super::recovery::{Recovery, replacement};
+use super::recovery::{Recovery, empty_start, replacement_remedy};
 use crate::node_names::hostname;
 
 /// Maximum number of nodes that a message names.
@@ -80,7 +81,7 @@ fn hidden_copy(view: &Snapshot, name: &str) -> Option<VolumeFault> {
             cause: Box::new(node.pool_fault(name)?.clone()),
             volume: name.to_owned(),
             node: hostname(node).to_owned(),
-            remedy: Remedy(String::new()),
+            remedy: Advice::default(),
         })
     })
 }
@@ -89,9 +90,11 @@ fn hidden_copy(view: &Snapshot, name: &str) -> Option<VolumeFault> {
 fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node, VolumeFault> {
     let name = volume.name();
     let remedy = || {
-        let reset = replacement(view, volume)
-            .unwrap_or_else(|| format!("start empty with `swarm volume reset {name}`"));
-        Remedy(format!("{}, or {reset}", ways_out(view, volume, None)))
+        let reset = replacement_remedy(view, volume).unwrap_or_else(|| {
+            let action = format!("start empty with `swarm volume reset {name}`");
+            Remedy::losing(Loss::VolumeData, action, empty_start(view, volume))
+        });
+        Advice::of([ways_out(view, volume, None), reset])
     };
     let Some(node) = view.node(&id) else {
         let node = volume.removed_hostname.clone();
@@ -110,10 +113,10 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
             // The volume was created again after the backup from which the cluster was restored.
             if let Some(mark) = mark.filter(|it| it.volume != volume.id) {
                 let host = hostname(last_holder(view, name, mark.volume).unwrap_or(node));
-                remedy = Remedy(format!(
-                    "if that copy has the data, run `swarm volume adopt {name} {host}`; otherwise {}",
-                    remedy.0
+                let adopt = Remedy::harmless(format!(
+                    "if that copy has the data, run `swarm volume adopt {name} {host}`"
                 ));
+                remedy = Advice::of([adopt].into_iter().chain(remedy.remedies().to_vec()));
             }
             Err(VolumeFault::CopyOutdated {
                 volume: name.to_owned(),
@@ -151,10 +154,10 @@ fn check_pool(view: &Snapshot, volume: &Volume, node: &Node) -> Result<(), Volum
         volume: name.to_owned(),
         node: hostname(node).to_owned(),
         cause: Box::new(fault.clone()),
-        remedy: Remedy(format!(
-            "bring the pool back, or {}",
-            ways_out(view, volume, Some(node.id))
-        )),
+        remedy: Advice::of([
+            Remedy::harmless("bring the pool back"),
+            ways_out(view, volume, Some(node.id)),
+        ]),
     })
 }
 
@@ -173,7 +176,7 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault
         ),
         None => format!("run `swarm volume adopt {name} {node}`"),
     };
-    let remedy = Remedy(format!("to use it, {advice}"));
+    let remedy = Advice::from(format!("to use it, {advice}"));
     Err(VolumeFault::NewerCopy { volume: name.to_owned(), node: node.to_owned(), remedy })
 }
 
@@ -189,22 +192,25 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
     let remove =
         unreported.iter().take(MAX_NAMED).map(|it| it.removal_command(view.namesakes(it), 1));
     let remove = Vec::from_iter(remove).join("` and `");
-    let mut ways = [format!("remove them with `{remove}`"), ways_out(view, volume, None)];
-    if unreported.iter().any(|it| Some(it.id) == volume.node)
-        && Recovery::of(view, volume).is_some()
-    {
-        ways.reverse();
+    let action = format!("if these hosts are lost, remove them with `{remove}`");
+    let cost = "gives up the volumes on them, and any newer copy";
+    let mut remedies = Vec::new();
+    // A user restores a cluster because hosts are lost.
+    if !view.cluster().is_some_and(|it| it.is_former_node(first)) {
+        remedies.push(Remedy::harmless("start these nodes"));
     }
-    let is_former = view.cluster().is_some_and(|it| it.is_former_node(first));
-    let condition = if is_former { "if these hosts are lost," } else { "start these nodes, or" };
-    let remedy = Remedy(format!("{condition} {}", ways.join(", or ")));
+    remedies.push(Remedy::losing(Loss::NodeData, action, cost));
+    // Whichever copy the user chooses, a silent node may have a newer one.
+    let way_out = ways_out(view, volume, None).action;
+    remedies.push(Remedy::losing(Loss::RecentWrites, way_out, "loses any later writes"));
+    let remedy = Advice::of(remedies);
     let (nodes, more) = hostnames(unreported);
     Err(VolumeFault::Unreported { volume: volume.name().to_owned(), nodes, more, remedy })
 }
 
 /// How to get data without the current copy. The copy on the node `except` is not offered. Neither is a
 /// reset, because the node may only be restarting.
-pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String {
+pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> Remedy {
     let name = volume.name();
     let is_offered = |it: &&Node| Some(it.id) != except && it.unreported_since == 0;
     let is_current = |node: &&Node| {
@@ -214,16 +220,25 @@ pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>)
     let (current, others): (Vec<&Node>, Vec<&Node>) =
         view.nodes_reporting(name).filter(is_offered).partition(is_current);
     match (&current[..], &others[..], Recovery::of(view, volume)) {
-        ([node], ..) => {
-            format!("use its copy on {0} with `swarm volume adopt {name} {0}`", hostname(node))
+        ([node], ..) => Remedy::harmless(format!(
+            "use its copy on {0} with `swarm volume adopt {name} {0}`",
+            hostname(node)
+        )),
+        (.., Some(recovery)) => {
+            Remedy::losing(Loss::RecentWrites, recovery.advice(name, ""), recovery.cost())
         }
-        (.., Some(recovery)) => recovery.advice(name, ""),
-        ([], [], None) => {
-            format!("restore its files on a node and run `swarm volume adopt {name} NODE`")
-        }
-        _ => format!(
-            "give up its latest writes and use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
-            hostnames([current, others].concat()).0.join(", ")
+        ([], [], None) => Remedy::losing(
+            Loss::RecentWrites,
+            format!("restore its files on a node and run `swarm volume adopt {name} NODE`"),
+            "loses the writes that those files lack",
+        ),
+        _ => Remedy::losing(
+            Loss::RecentWrites,
+            format!(
+                "use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
+                hostnames([current, others].concat()).0.join(", ")
+            ),
+            "you give up its latest writes",
         ),
     }
 }

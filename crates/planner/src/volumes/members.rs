@@ -173,7 +173,7 @@ fn toggle_retired(builder: &mut PlanBuilder<'_>, volume: &Volume) {
 
 /// The service and the slot of the member that owns a volume. A restore or another service may have created the
 /// volume, so its own slot is only a hint.
-pub(super) fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
+pub(crate) fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
     let name = volume.name();
     [volume.slot].into_iter().chain(slots_in(name)).find_map(|slot| {
         let owner = users_of(view, name, slot).into_iter().find(|it| {

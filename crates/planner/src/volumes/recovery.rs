@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::advice::{Loss, Remedy};
 use swarm_types::{NodeId, Service, Volume, VolumeId};
 
 use super::group::VolumeGroup;
 use super::locate::locate;
 use super::members::{member_of, own_volumes};
 use super::standby::standby_problem;
+use crate::mounts::users_of;
 
 /// The newest usable data of a volume, apart from its current copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,6 +30,14 @@ impl Recovery {
         }
         let backup = volume.activity.last_backup.as_ref()?;
         Some(if backup.is_partial { Self::Dump } else { Self::Backup })
+    }
+
+    /// What the user gives up by continuing with this data.
+    pub(super) const fn cost(self) -> &'static str {
+        match self {
+            Self::Standby => "loses the writes since that copy",
+            Self::Backup | Self::Dump => "loses the writes since that backup",
+        }
     }
 
     /// `force_flag` follows the subcommand that replaces the current copy.
@@ -82,6 +92,38 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
     })
 }
 
+/// True if only its node has the volume's data: it has no usable standby copy, backup or other member.
+pub(crate) fn is_stranded(view: &Snapshot, volume: &Volume) -> bool {
+    Recovery::of(view, volume).is_none() && replaceable(view, volume).is_none()
+}
+
+/// The last resort for a [stranded](is_stranded) volume whose host is down.
+pub(crate) fn forced_reset(view: &Snapshot, volume: &Volume) -> Remedy {
+    let name = volume.name();
+    let action = format!(
+        "if the host is lost, make sure that it is off, and run `swarm volume reset --force {name}`"
+    );
+    Remedy::losing(Loss::VolumeData, action, empty_start(view, volume))
+}
+
+/// The cost of a reset.
+pub(super) fn empty_start(view: &Snapshot, volume: &Volume) -> String {
+    let name = volume.name();
+    let users = users_of(view, name, volume.slot);
+    let users = Vec::from_iter(users.iter().map(|service| service.spec.annotations.name.as_str()));
+    match users[..] {
+        [] => format!("gives up the data of {name}"),
+        [service] => format!("service {service} starts empty, without the data of {name}"),
+        _ => format!("services {} start empty, without the data of {name}", users.join(", ")),
+    }
+}
+
+/// As [`replacement`], with its cost.
+pub(super) fn replacement_remedy(view: &Snapshot, volume: &Volume) -> Option<Remedy> {
+    let cost = "loses the writes that only this member has";
+    Some(Remedy::losing(Loss::RecentWrites, replacement(view, volume)?, cost))
+}
+
 fn is_lost(view: &Snapshot, volume: &Volume) -> bool {
     volume.node.is_some_and(|node| view.is_down(node) || locate(view, volume, |_| true).is_err())
 }
@@ -106,7 +148,7 @@ pub fn lost_with<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Volume> {
 }
 
 /// The advice that replaces the member of a volume.
-pub(super) fn replacement(view: &Snapshot, volume: &Volume) -> Option<String> {
+fn replacement(view: &Snapshot, volume: &Volume) -> Option<String> {
     let (service, slot) = replaceable(view, volume)?;
     let names =
         Vec::from_iter([volume].into_iter().chain(lost_with(view, volume)).map(Volume::name));

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{FailoverFault, ProtectionFault, Remedy, VolumeFault};
+use swarm_types::advice::{Advice, Remedy};
+use swarm_types::fault::{FailoverFault, ProtectionFault, VolumeFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationKind;
@@ -15,7 +16,7 @@ use super::failover::is_pending;
 use super::folders::check_move;
 use super::group::VolumeGroup;
 use super::locate::{locate, ways_out};
-use super::recovery::{Recovery, replacement};
+use super::recovery::{Recovery, forced_reset, is_stranded, replacement_remedy};
 use super::standby::{missing_second_node, standby_problem};
 use crate::constraint;
 use crate::fit::services::best_node_for;
@@ -178,17 +179,27 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
     let host = hostname(node);
     let start = || {
         if volume.operation().is_none() && is_pending(view, volume, view.at()) {
-            return format!("wait for its automatic failover, or start {host} again");
+            return Advice::from(format!("wait for its automatic failover, or start {host} again"));
         }
-        if let Some(replace) = replacement(view, volume)
-            .filter(|_| view.is_down(node.id) && Recovery::of(view, volume).is_none())
+        let mut remedies = vec![Remedy::harmless(format!("start {host} again"))];
+        // A node that isn't down yet may only be restarting, so nothing is reset for it.
+        let is_down = view.is_down(node.id);
+        if is_down
+            && Recovery::of(view, volume).is_none()
+            && let Some(replace) = replacement_remedy(view, volume)
         {
-            return format!("start {host} again, or make sure that it stays off and {replace}");
+            let action = format!("make sure that it stays off and {}", replace.action);
+            remedies.push(Remedy { action, ..replace });
+            return Advice::of(remedies);
         }
-        let ways_out = ways_out(view, volume, Some(node.id));
-        format!(
-            "start {host} again, or {ways_out} (add --force if {host} cannot report that its task has stopped)"
-        )
+        let mut way_out = ways_out(view, volume, Some(node.id));
+        way_out.action +=
+            &format!(", and add --force if {host} cannot report that its task has stopped");
+        remedies.push(way_out);
+        if is_down && is_stranded(view, volume) {
+            remedies.push(forced_reset(view, volume));
+        }
+        Advice::of(remedies)
     };
     if node.takes_tasks() {
         return None;
@@ -196,7 +207,7 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
     let status = &node.status;
     let availability = node.spec.availability;
     let is_inactive = status.state != NodeState::Down && availability != Availability::Active;
-    let remedy = Remedy(if is_inactive { activation(view, node) } else { start() });
+    let remedy = if is_inactive { activation(view, node).into() } else { start() };
     let volume = name.to_owned();
     let node = host.to_owned();
     Some(match (status.state, availability) {

@@ -249,7 +249,7 @@ fn dead_node_is_the_cause_of_its_services_and_of_those_that_wait_for_them() {
     let causes = Vec::from_iter(found.iter().map(|it| (it.object.as_str(), it.cause.as_ref())));
     let cause = Some(&key);
     assert_eq!(causes, [("w1", None), ("agent", cause), ("db", cause), ("shop", cause)]);
-    assert!(found[0].advice.ends_with("is lost: `swarm node rm w1`"), "{found:?}");
+    assert!(found[0].advice.contains("is lost: `swarm node rm w1`"), "{found:?}");
 }
 
 #[test]

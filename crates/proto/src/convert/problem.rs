@@ -13,10 +13,9 @@ mirror!(Problem {
     node: maybe_id,
     stack: same,
     text: same,
-    advice: same,
     cause: same,
     fault: maybe_fault,
-} as { since_ns = since: maybe_time });
+} as { since_ns = since: maybe_time, remedies = advice: remedies });
 mirror!(Forecast { voters: same, voters_left: same, services: list });
 mirror!(ServiceForecast { name: same, stack: same, effect: word, detail: same, data_loss: same });
 

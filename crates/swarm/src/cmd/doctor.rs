@@ -75,7 +75,7 @@ impl Entry {
             "Problem": problem,
             "Fix": fix,
             // One template prints both problems and findings.
-            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Fault": null, "Effects": [] },
+            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Fault": null, "Remedies": [], "Effects": [] },
         });
         let lines = incidents::entry(severity, &format!("{}: {problem}", named(nodes)), fix);
         Self { severity, lines, object }
@@ -90,7 +90,8 @@ fn object(it: &Problem, severity: Severity, effects: &[Value]) -> Value {
         "Kind": it.kind.as_str(),
         "Nodes": Vec::from_iter(it.node.map(|_| &it.object)),
         "Problem": it.text,
-        "Fix": it.advice,
+        "Fix": it.advice.as_str(),
+        "Remedies": incidents::remedy_objects(&it.advice),
         "Key": it.key,
         "Object": it.object,
         "Stack": it.stack,

@@ -4,6 +4,7 @@ mod archive;
 mod change;
 pub(crate) mod conversion;
 mod expire;
+mod free_pool;
 mod inspect;
 mod ls;
 pub(crate) mod operation;
@@ -51,6 +52,8 @@ pub(crate) enum Command {
     Restore(With<snapshots::Restore, Quiet>),
     /// Delete snapshots of a volume
     Expire(With<expire::Expire, Quiet>),
+    /// Delete the snapshots and old copies in a node's pool that no volume uses
+    FreePool(free_pool::FreePool),
     /// Start the services of a volume on its standby copy
     Failover(With<operation::Failover, Quiet>),
     /// Cancel the move, conversion, backup or restore of a volume
@@ -104,7 +107,11 @@ impl Command {
     /// The arguments that name existing volumes.
     fn volumes_mut(&mut self) -> &mut [String] {
         match self {
-            Self::Create(_) | Self::Import(_) | Self::Ls(_) | Self::Prune(_) => &mut [],
+            Self::Create(_)
+            | Self::Import(_)
+            | Self::Ls(_)
+            | Self::Prune(_)
+            | Self::FreePool(_) => &mut [],
             Self::Inspect(it) => &mut it.args_mut().volumes,
             Self::Rm(it) => &mut it.volumes,
             Self::Move(it) => from_mut(&mut it.args_mut().volume),
@@ -152,6 +159,7 @@ pub(crate) async fn run(
         Command::Snapshots(args) => snapshots::run(&args.apply(out), client, out).await,
         Command::Restore(args) => snapshots::restore(&args.apply(out), client, out).await,
         Command::Expire(args) => expire::run(&args.apply(out), client, out).await,
+        Command::FreePool(args) => free_pool::run(&args, client, out).await,
         Command::Failover(args) => operation::failover(&args.apply(out), client, out).await,
         Command::Cancel(args) => operation::cancel(&args, client, out).await,
         Command::Export(args) => archive::export(&args.apply(out), client, out).await,

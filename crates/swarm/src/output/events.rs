@@ -82,7 +82,8 @@ impl Events {
                     "Kind": problem.kind.as_str(),
                     "Object": problem.object,
                     "Problem": problem.text,
-                    "Fix": problem.advice,
+                    "Fix": problem.advice.as_str(),
+                    "Remedies": view::incidents::remedy_objects(&problem.advice),
                     "Fault": problem.fault.as_ref().map(view::fault),
                 });
                 stamped("problem", fields, elapsed)

@@ -1,5 +1,7 @@
 //! Incidents as text: a root cause, what to do, and its effects.
 
+use serde_json::{Value, json};
+use swarm_types::advice::Advice;
 use swarm_types::problem::{Incident, Severity};
 
 /// Maximum number of effects without advice that are listed.
@@ -12,9 +14,19 @@ pub(crate) fn entry(severity: Severity, text: &str, fix: &str) -> Vec<String> {
     lines
 }
 
+/// A line for each remedy, least destructive first.
+fn remedies(advice: &Advice, indent: usize) -> Vec<String> {
+    let lines = advice.remedies().iter().enumerate().map(|(index, remedy)| {
+        let label = if index == 0 { "fix" } else { " or" };
+        format!("{:indent$}{label}: {remedy}", "")
+    });
+    lines.collect()
+}
+
 /// The [`entry`] of the root cause, and a line for each effect.
 pub(crate) fn lines(incident: &Incident<'_>) -> Vec<String> {
-    let mut lines = entry(incident.severity(), &incident.root.text, &incident.root.advice);
+    let mut lines = entry(incident.severity(), &incident.root.text, "");
+    lines.extend(remedies(&incident.root.advice, 9));
     let mut omitted = 0;
     for (index, effect) in incident.effects.iter().enumerate() {
         if index >= MAX_EFFECTS && effect.advice.is_empty() {
@@ -22,13 +34,19 @@ pub(crate) fn lines(incident: &Incident<'_>) -> Vec<String> {
             continue;
         }
         lines.push(format!("         effect: {}", effect.text));
-        lines.extend(
-            (!effect.advice.is_empty()).then(|| format!("           fix: {}", effect.advice)),
-        );
+        lines.extend(remedies(&effect.advice, 11));
     }
     if omitted > 0 {
         lines
             .push(format!("         and {omitted} more effects: see `swarm doctor --format json`"));
     }
     lines
+}
+
+/// The remedies for `--format`, least destructive first.
+pub(crate) fn remedy_objects(advice: &Advice) -> Vec<Value> {
+    let objects = advice.remedies().iter().map(|remedy| {
+        json!({ "Action": remedy.action, "Loss": remedy.loss.as_str(), "Cost": remedy.cost })
+    });
+    objects.collect()
 }

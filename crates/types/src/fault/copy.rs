@@ -4,15 +4,29 @@ use std::time::Duration;
 
 use super::table::faults;
 use super::{Fault, Output, Remedy};
+use crate::advice::{self, Advice, Loss};
 use crate::text::format_duration;
 use crate::volume_policy::{BACKUP_PATH_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL};
 
 /// The advice for a cluster without a backup repository.
 pub(super) const SET_REPOSITORY: &str =
     "run `swarm update --backup-repository ADDRESS --backup-secret SECRET`";
+/// The harmless way out of a repository that isn't this cluster's.
+const OWN_REPOSITORY: &str =
+    "choose another repository with `swarm update --backup-repository ADDRESS`";
 /// The way to a new pool.
 const GIVE_UP_POOL: &str = "to get a new pool instead, fail its volumes over or restore them elsewhere, \
     then remove their unavailable copies with `swarm volume rm --node NODE COPY`";
+
+/// The `gentler` action, and then one with a loss.
+fn or_else(gentler: &str, loss: Loss, action: &str, cost: &str) -> Advice {
+    Advice::of([advice::Remedy::harmless(gentler), advice::Remedy::losing(loss, action, cost)])
+}
+
+/// For a repository that another cluster may still save to.
+fn or_take_over(gentler: &str, action: &str) -> Advice {
+    or_else(gentler, Loss::Protection, action, "the other cluster then saves no backups")
+}
 
 faults! {
     /// Why files could not be copied to another node, or to or from the backup repository.
@@ -70,11 +84,21 @@ faults! {
         /// Volumes of the node are in a pool whose file or disk is gone.
         PoolMissing "pool_missing" { path: String }
             => format!("the pool {path} is missing"),
-            format!("put it back, and the daemon mounts it automatically; {GIVE_UP_POOL}");
+            or_else(
+                "put it back, and the daemon mounts it automatically",
+                Loss::NodeData,
+                GIVE_UP_POOL,
+                "gives up the data in that pool",
+            );
         /// The node cannot mount its pool, or btrfs has made the pool read-only after an error.
         PoolDamaged "pool_damaged" { path: String, output: Output }
             => format!("the pool {path} is damaged"),
-            format!("put an intact one back, and the daemon mounts it automatically; {GIVE_UP_POOL}, and delete the damaged file");
+            or_else(
+                "put an intact one back, and the daemon mounts it automatically",
+                Loss::NodeData,
+                &format!("{GIVE_UP_POOL}, and delete the damaged file"),
+                "gives up the data in that pool",
+            );
         /// The pool has too little free space, and cannot grow. Both amounts are in bytes.
         PoolFull "pool_full" { needed: u64, free: u64 }
             => format!("the pool is full: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20),
@@ -91,7 +115,12 @@ faults! {
         /// The volume's history has the maximum number of restore points of this kind. The older ones stay.
         TooManySnapshots "too_many_snapshots" { volume: String, limit: u64 }
             => format!("volume {volume} already has {limit} snapshots of this kind"),
-            format!("wait until some expire, or let an admin run `swarm volume expire {volume} SNAPSHOT`");
+            or_else(
+                "wait until some expire",
+                Loss::OldData,
+                &format!("let an admin run `swarm volume expire {volume} SNAPSHOT`"),
+                "deletes that snapshot",
+            );
         /// The volume's history has another state under this id, which is never overwritten.
         SnapshotExists "snapshot_exists" { volume: String, snapshot: String }
             => format!("volume {volume} already has a snapshot {snapshot:.12}");
@@ -126,20 +155,38 @@ faults! {
         /// The leader has found that another cluster owns the backup repository.
         Foreign "repository_foreign"
             => "no backups are saved: another cluster owns the backup repository",
-            "if that cluster is gone or must stop saving, run `swarm update --take-over`";
+            or_take_over(
+                OWN_REPOSITORY,
+                "if that cluster is gone or must stop saving, run `swarm update --take-over`",
+            );
         /// The leader no longer finds this cluster's claim in the backup repository.
         Vanished "repository_vanished"
             => "no backups are saved: the backup repository was deleted, or its storage is not mounted",
-            "bring it back, or create it again with `swarm update --take-over`";
+            or_else(
+                "bring it back",
+                Loss::OldData,
+                "create it again with `swarm update --take-over`",
+                "the new repository has none of the earlier backups",
+            );
         /// After `--force-new-cluster`, the excluded managers may still write to the backup repository.
         Contested "repository_contested"
             => "backups of the cluster are paused: nodes have not connected since --force-new-cluster, \
                 and may still save backups",
-            "remove them, or run `swarm update --take-over`";
+            Advice::of([
+                advice::Remedy::losing(Loss::Protection, "remove them", "they must join again as new nodes"),
+                advice::Remedy::losing(
+                    Loss::Protection,
+                    "run `swarm update --take-over`",
+                    "those nodes then save no backups",
+                ),
+            ]);
         /// A write was refused, because the repository names another cluster as its owner.
         NotOwner "repository_not_owned" { address: String }
             => format!("cannot write to backup repository {address}: this cluster does not own it"),
-            "unless another cluster still needs it, run `swarm update --take-over`";
+            or_take_over(
+                OWN_REPOSITORY,
+                "unless another cluster still needs it, run `swarm update --take-over`",
+            );
         /// A write was refused, because the node finds no owner in the repository.
         NoOwner "repository_without_owner" { address: String }
             => format!(
@@ -176,7 +223,11 @@ faults! {
                 "invalid snapshot: {snapshot:.12} has only {files} of {expected} files, because its backup \
                  failed"
             ),
-            "choose an older one with `swarm volume restore --snapshot ID VOLUME`";
+            advice::Remedy::losing(
+                Loss::RecentWrites,
+                "choose an older one with `swarm volume restore --snapshot ID VOLUME`",
+                "loses the writes since that backup",
+            );
         /// The leader found that the volume's snapshots are gone from the repository.
         SnapshotsDeleted "snapshots_deleted" { volume: String }
             => "its snapshots were deleted from the repository",

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Fault;
+use crate::advice::Advice;
 use crate::spec::service::DependencyCondition;
 use crate::text::{format_duration, parse_duration};
 use crate::{NodeId, TaskId};
@@ -30,17 +31,28 @@ impl Detail for Output {
     }
 }
 
-/// The advice of a fault whose best action depends on more than its fields, such as on which backups exist.
+/// The one harmless action for a fault, if that depends on more than its fields. A fault with several
+/// remedies, or with a destructive one, has a field of the type [`Advice`] instead.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Remedy(pub String);
 
 impl Detail for Remedy {
     fn write(&self, _: &str, fault: &mut Fault) {
-        fault.advice.clone_from(&self.0);
+        fault.advice = self.0.as_str().into();
     }
 
     fn read(_: &str, fault: &Fault) -> Option<Self> {
-        Some(Self(fault.advice.clone()))
+        Some(Self(fault.advice.to_string()))
+    }
+}
+
+impl Detail for Advice {
+    fn write(&self, _: &str, fault: &mut Fault) {
+        fault.advice.clone_from(self);
+    }
+
+    fn read(_: &str, fault: &Fault) -> Option<Self> {
+        Some(fault.advice.clone())
     }
 }
 

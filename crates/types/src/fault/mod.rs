@@ -27,6 +27,8 @@ mod words;
 use std::collections::BTreeMap;
 use std::{fmt, iter};
 
+use crate::advice::{self, Advice};
+
 pub use access::{AccessFault, Denial};
 pub use backup::{ClusterBackupFault, ProtectionFault};
 pub use copy::CopyFault;
@@ -62,9 +64,10 @@ pub const TABLES: &[(&str, &[Entry])] = &[
     ("Cluster backups", ClusterBackupFault::ENTRIES),
 ];
 
-/// Limits for a fault that a node reports: its length with all causes, and the details of each.
+/// Limits for a fault that a node reports: its length with all causes, and the details and remedies of each.
 const MAX_REPORTED_CHAIN: usize = 4;
 const MAX_REPORTED_DETAILS: usize = 32;
+const MAX_REPORTED_REMEDIES: usize = 4;
 /// Maximum size of one of its texts, and of all texts together, in bytes.
 const MAX_REPORTED_TEXT_BYTES: usize = 1024;
 const MAX_REPORTED_BYTES: usize = 4096;
@@ -81,8 +84,8 @@ pub struct Fault {
     pub details: BTreeMap<String, String>,
     /// What failed, without the cause and the output.
     pub text: String,
-    /// The one best thing to do, with commands in backticks; may be empty.
-    pub advice: String,
+    /// The remedies, least destructive first; may be empty.
+    pub advice: Advice,
     /// What another program printed; may be empty. It can contain secrets, so viewers don't get it.
     pub output: String,
     /// The fault that led to this one.
@@ -108,10 +111,16 @@ impl Fault {
         iter::successors(Some(self), |fault| fault.cause.as_deref())
     }
 
-    /// The first advice in the chain; empty without any.
+    /// The first advice in the chain; `None` without any.
+    #[must_use]
+    pub fn first_advice(&self) -> Option<&Advice> {
+        self.chain().map(|fault| &fault.advice).find(|advice| !advice.is_empty())
+    }
+
+    /// That advice on one line; empty without any.
     #[must_use]
     pub fn best_advice(&self) -> &str {
-        self.chain().map(|fault| fault.advice.as_str()).find(|it| !it.is_empty()).unwrap_or("")
+        self.first_advice().map_or("", Advice::as_str)
     }
 
     /// The whole message on one line: `what failed: why; what to do`.
@@ -138,11 +147,14 @@ impl Fault {
         let mut chain = Vec::new();
         for fault in self.chain().take(MAX_REPORTED_CHAIN) {
             let details = fault.details.iter().take(MAX_REPORTED_DETAILS);
+            let remedies = fault.advice.remedies().iter().take(MAX_REPORTED_REMEDIES);
             chain.push(Self {
                 code: limit(&fault.code),
                 text: limit(&fault.text),
                 details: details.map(|(name, value)| (limit(name), limit(value))).collect(),
-                advice: limit(&fault.advice),
+                advice: Advice::of(remedies.map(|remedy| {
+                    advice::Remedy::losing(remedy.loss, limit(&remedy.action), limit(&remedy.cost))
+                })),
                 output: limit(&fault.output),
                 cause: None,
             });

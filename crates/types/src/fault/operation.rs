@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::table::faults;
 use super::words::in_words;
 use super::{CopyFault, FailoverFault, Output, Remedy, TaskFault, VolumeFault};
+use crate::advice::{self, Advice, Loss};
 use crate::disruption::BUDGET_EXCEEDED;
 use crate::volume_policy::{BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, MAX_PAUSE_LABEL};
 
@@ -121,7 +122,11 @@ faults! {
         /// A failover was requested for a volume without a standby copy.
         NoStandby "failover_without_standby" { volume: String }
             => format!("volume {volume} has no standby copy"),
-            format!("restore a backup with `swarm volume restore {volume} --node NODE`");
+            advice::Remedy::losing(
+                Loss::RecentWrites,
+                format!("restore a backup with `swarm volume restore {volume} --node NODE`"),
+                "loses the writes since that backup",
+            );
         /// The node that has the standby copy is not connected.
         StandbyNotReady "standby_node_not_ready" { node: String }
             => format!("node {node} is not ready, which has the standby copy");
@@ -136,10 +141,14 @@ faults! {
         FailoverMoveFailed "failover_move_failed"
             { volume: String, node: String, cause: Box<OperationFault> }
             => format!("cannot get the newest writes from {node}"),
-            format!(
-                "to give up the newest writes and use the standby copy, make sure that {node} is off, and \
-                 run `swarm volume failover --force {volume}`"
-            );
+            Advice::of([
+                advice::Remedy::harmless("fix the cause, and repeat the failover"),
+                advice::Remedy::losing(
+                    Loss::RecentWrites,
+                    format!("make sure that {node} is off, and run `swarm volume failover --force {volume}`"),
+                    "gives up the newest writes",
+                ),
+            ]);
     }
 }
 

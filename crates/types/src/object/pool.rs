@@ -2,7 +2,7 @@
 
 use super::space::SpaceHolder;
 use crate::fault::{CopyFault, OperationFault};
-use crate::{Timestamp, VolumeId};
+use crate::{Node, Timestamp, Volume, VolumeId};
 
 /// The state of a pool. Its node reports new numbers only when they have moved notably.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -46,4 +46,43 @@ impl PoolReport {
     pub const fn is_healthy(&self) -> bool {
         !self.is_full && self.fault.is_none()
     }
+}
+
+/// The names of the old copies in a pool that keeps nothing else but snapshots. `volumes` are all volumes
+/// of the cluster.
+///
+/// `None` if the node has no usable pool, if a volume uses it or is about to, or if a copy in it may have
+/// writes that the current copy lacks.
+#[must_use]
+pub fn pool_leftovers<'n, 'v>(
+    node: &'n Node,
+    volumes: impl IntoIterator<Item = &'v Volume>,
+) -> Option<Vec<&'n str>> {
+    if node.pool.as_ref()?.fault.is_some() {
+        return None;
+    }
+    let volumes = Vec::from_iter(volumes);
+    let needs_pool = |volume: &&Volume| {
+        let has_standby = volume.activity.standby.as_ref().is_some_and(|it| it.node == node.id);
+        has_standby || (volume.node == Some(node.id) && volume.needs_pool())
+    };
+    if volumes.iter().any(needs_pool) {
+        return None;
+    }
+    let mut names = Vec::new();
+    for copy in node.volumes.iter().filter(|copy| copy.is_pooled) {
+        let volume =
+            volumes.iter().find(|it| copy.mark.is_some_and(|mark| mark.volume == it.id))?;
+        let record = volume.superseded_copy(node.id, &copy.name, copy.mark)?;
+        // A failover or a restore has left it, so it may have later writes.
+        if !record.snapshot.is_empty() || record.joins_history {
+            return None;
+        }
+        // Under the volume's own name, it could become the current copy again.
+        if copy.name == volume.name() {
+            return None;
+        }
+        names.push(copy.name.as_str());
+    }
+    Some(names)
 }

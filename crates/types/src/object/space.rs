@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::OperationId;
+use crate::advice::{Loss, Remedy};
 use crate::text::{binary_size, short_id};
 
 /// Maximum number of holders that a node reports.
@@ -51,15 +52,16 @@ impl HolderKind {
 impl SpaceHolder {
     /// The command that deletes a state that was set aside, and what it frees; `None` for the other kinds.
     #[must_use]
-    pub fn expiry_advice(&self) -> Option<String> {
+    pub fn expiry_advice(&self) -> Option<Remedy> {
         let id = self.snapshot?;
         let id = short_id(id.as_str());
         let volume = &self.volume;
-        Some(format!(
+        let action = format!(
             "the state {id} that was set aside from volume {volume} holds {}: if you no longer need \
              it, run `swarm volume expire {volume} {id}`",
             binary_size(self.bytes)
-        ))
+        );
+        Some(Remedy::losing(Loss::OldData, action, "deletes the writes that only this state has"))
     }
 }
 

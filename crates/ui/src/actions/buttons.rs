@@ -10,7 +10,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Node, proxy};
 
-use super::Action;
+use super::{Action, offers_reset};
 use crate::Visitor;
 use crate::address::encode;
 
@@ -85,10 +85,14 @@ fn offered(target: Target<'_>) -> (&str, &str, Vec<Action>) {
             let actions = actions.into_iter().flatten().filter(|_| !is_proxy).collect();
             (service.spec.annotations.stack(), service.id.as_str(), actions)
         }
-        Target::Volume(ClusterVolume { volume, failover_node, restore_node, .. }) => {
+        Target::Volume(listed) => {
+            let ClusterVolume { volume, failover_node, restore_node, .. } = listed;
             let cures =
                 [failover_node.map(|_| Action::FailOver), restore_node.map(|_| Action::Restore)];
             let mut actions: Vec<Action> = cures.into_iter().flatten().collect();
+            if actions.is_empty() && offers_reset(listed) {
+                actions.push(Action::Reset);
+            }
             if actions.is_empty() && volume.copy.has_data() {
                 actions.push(Action::BackUp);
             }

@@ -15,17 +15,19 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
 use swarm_client::timeline::RestorePlan;
-use swarm_client::{Client, ClientError, RefusalCode, VolumeOperation, WriteMode};
+use swarm_client::{Client, ClientError, RefusalCode, VolumeOperation, WriteMode, Writers};
 use swarm_types::defaults::PROGRESS_DEADLINE;
 use swarm_types::disruption::Disruption;
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Node, RequestId, Service};
+use swarm_types::{Node, RequestId, Service, VolumeId};
 
 use crate::Visitor;
 use crate::address::encode;
 use crate::response::{self, HTML};
 pub(crate) use buttons::{Target, buttons, logout};
+pub(crate) use volume::offers_reset;
 
 /// Maximum number of names in one sentence of a question.
 const MAX_NAMES: usize = 8;
@@ -41,12 +43,13 @@ enum Action {
     BackUp,
     FailOver,
     Restore,
+    Reset,
     Drain,
     Activate,
 }
 
 impl Action {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Scale,
         Self::Restart,
         Self::RollBackService,
@@ -56,6 +59,7 @@ impl Action {
         Self::BackUp,
         Self::FailOver,
         Self::Restore,
+        Self::Reset,
         Self::Drain,
         Self::Activate,
     ];
@@ -72,6 +76,7 @@ impl Action {
             Self::BackUp => ("backup", "Back up", "StartVolumeOperation"),
             Self::FailOver => ("failover", "Fail over", "StartVolumeOperation"),
             Self::Restore => ("restore", "Restore", "StartVolumeOperation"),
+            Self::Reset => ("reset", "Start empty", "ResetVolume"),
             Self::Drain => ("drain", "Drain", "UpdateNode"),
             Self::Activate => ("activate", "Activate", "UpdateNode"),
         }
@@ -98,6 +103,8 @@ struct Request {
     id: Option<RequestId>,
     /// The browser's time zone, such as `Europe/Berlin`.
     zone: Option<String>,
+    /// The name that the user has typed to confirm a loss of data.
+    typed: Option<String>,
     /// The version that the question showed.
     version: Option<u64>,
 }
@@ -120,6 +127,7 @@ enum Write {
     RollBackStack { stack: String, revision: Option<u64> },
     RestoreStack(Box<RestorePlan>),
     StartOperation(Box<VolumeOperation>),
+    ResetVolume { id: VolumeId, name: String, writers: Writers },
     UpdateNode(Box<Node>, Box<NodeSpec>),
 }
 
@@ -187,6 +195,7 @@ pub(crate) async fn run(visitor: &Visitor, name: &str, query: &str) -> Response 
         if request.version != Some(question.version) {
             return Err(Refusal::outdated());
         }
+        question.check_typed(&request)?;
         let client = visitor.client.for_command(&format!("page {name}"));
         let warnings = question.carry_out(&client).await?;
         Ok(html! {
@@ -231,6 +240,7 @@ impl Request {
             at: number("at")?,
             id: id.map_err(|_| Refusal::invalid("The id is not valid."))?,
             zone: text("zone"),
+            typed: text("typed"),
             version: number("version")?,
         })
     }
@@ -263,6 +273,7 @@ impl Request {
             Action::BackUp => volume::back_up(client, target).await,
             Action::FailOver => volume::fail_over(client, target).await,
             Action::Restore => volume::restore(client, target).await,
+            Action::Reset => volume::reset(&volume::read(client, target).await?),
             Action::Drain => node::drain(client, target).await,
             Action::Activate => node::activate(client, target).await,
         }
@@ -270,6 +281,26 @@ impl Request {
 }
 
 impl Question {
+    /// The volume that loses data, without a command that undoes it. The user must type its name.
+    fn endangered_volume(&self) -> Option<&str> {
+        match &self.write {
+            Write::ResetVolume { name, .. } => Some(name),
+            Write::StartOperation(wanted) if wanted.kind != OperationKind::Backup => {
+                Some(&wanted.volume)
+            }
+            _ => None,
+        }
+    }
+
+    fn check_typed(&self, request: &Request) -> Result<(), Refusal> {
+        match self.endangered_volume() {
+            Some(name) if request.typed.as_deref() != Some(name) => {
+                Err(Refusal::invalid(format!("Nothing was done. To confirm, type {name}.")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn render(&self, request: &Request) -> Markup {
         let (effects, id) = match &self.write {
             Write::RestoreStack(plan) => {
@@ -282,6 +313,12 @@ impl Question {
             form method="dialog" {
                 h2 { (self.title) "?" }
                 (effects)
+                @if let Some(name) = self.endangered_volume() {
+                    label {
+                        "To confirm, type " code { (name) }
+                        input type="text" name="typed" autocomplete="off" required;
+                    }
+                }
                 footer {
                     button.button autofocus { "Cancel" }
                     button.button.primary type="button" data-run=(confirmed.address()) {
@@ -303,6 +340,7 @@ impl Question {
             }
             Write::RestoreStack(plan) => client.start_restore(plan).await?.warnings,
             Write::StartOperation(wanted) => client.start_volume_operation(wanted).await?.warnings,
+            Write::ResetVolume { id, writers, .. } => client.reset_volume(*id, *writers).await?,
             Write::UpdateNode(node, spec) => {
                 client.update_node(node, spec, Disruption::WithinBudget).await?
             }

@@ -79,3 +79,17 @@ fn the_question_of_a_scale_has_the_numbers() {
     }
     assert_eq!(service::scale(web(2), 2).unwrap_err().status, StatusCode::CONFLICT);
 }
+
+#[test]
+fn reset_needs_the_name_of_the_volume() {
+    let name = "shop_cache".to_owned();
+    let write = Write::ResetVolume { id: IdSource::seeded(1).draw(), name, writers: Writers::Stop };
+    let question = Question { title: String::new(), effects: Vec::new(), version: 1, write };
+
+    for (typed, is_confirmed) in [("", false), ("&typed=y", false), ("&typed=shop_cache", true)] {
+        let request = Request::parse("reset", &format!("target=a{typed}")).unwrap();
+
+        assert!(question.render(&request).0.contains("name=\"typed\""));
+        assert_eq!(question.check_typed(&request).is_ok(), is_confirmed, "{typed}");
+    }
+}

@@ -1,6 +1,8 @@
-//! The questions about the backup, the failover and the restore of a volume.
+//! The questions about the backup, the failover, the restore and the reset of a volume.
 
-use swarm_client::{Client, ClientError, ClusterVolume, Consistency, VolumeOperation};
+use swarm_client::{Client, ClientError, ClusterVolume, Consistency, VolumeOperation, Writers};
+use swarm_types::advice::Loss;
+use swarm_types::fault::VolumeFault;
 use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::human_duration;
@@ -9,7 +11,7 @@ use swarm_types::{NodeId, Timestamp};
 use super::{Question, Refusal, Write, names};
 use crate::cluster::{host, name};
 
-async fn read(client: &Client, id: &str) -> Result<ClusterVolume, ClientError> {
+pub(super) async fn read(client: &Client, id: &str) -> Result<ClusterVolume, ClientError> {
     let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
     let listed = volumes.into_iter().find(|it| it.volume.id.as_str() == id);
     listed.ok_or_else(|| ClientError::not_found("volume", id, std::iter::empty::<&str>()))
@@ -63,6 +65,40 @@ pub(super) async fn restore(client: &Client, id: &str) -> Result<Question, Refus
     };
     let title = format!("Restore the last backup of {name}");
     use_older_copy(client, &listed, title, node, backup.taken_at, operation).await
+}
+
+/// True if the managers' advice for the volume ends with a reset.
+pub(crate) fn offers_reset(listed: &ClusterVolume) -> bool {
+    let Some(fault) = &listed.problem else { return false };
+    fault.to_fault().advice.remedies().iter().any(|remedy| remedy.loss == Loss::VolumeData)
+}
+
+pub(super) fn reset(listed: &ClusterVolume) -> Result<Question, Refusal> {
+    // The node may have returned since the page was shown.
+    if !offers_reset(listed) {
+        return Err(Refusal::outdated());
+    }
+    let volume = &listed.volume;
+    let name = volume.name().to_owned();
+    let mut effects = Vec::new();
+    if !listed.services.is_empty() {
+        effects.push(format!("Tasks of {} will start empty.", names(&listed.services)));
+    }
+    effects.push(format!("The cluster stops using the data of {name}, even if it comes back."));
+    let mut writers = Writers::Refuse;
+    if matches!(listed.problem, Some(VolumeFault::NodeDown { .. })) {
+        writers = Writers::Stop;
+        effects.push(format!(
+            "Make sure that {} is off. If it is only cut off, its tasks still write there.",
+            listed.hostname
+        ));
+    }
+    Ok(Question {
+        title: format!("Start {name} empty"),
+        effects,
+        version: volume.generation,
+        write: Write::ResetVolume { id: volume.id, name, writers },
+    })
 }
 
 /// The question before an operation that gives up the newest writes.

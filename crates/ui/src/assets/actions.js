@@ -86,7 +86,11 @@
     const button = event.target.closest('button');
     const { ask, run, close, logout } = button?.dataset ?? {};
     if (ask) load(button, question(ask));
-    if (run) load(button, send('POST', run, { 'x-csrf-token': localStorage.csrf ?? '' }));
+    const typed = button?.form?.elements.typed;
+    if (run && (!typed || typed.reportValidity())) {
+      const address = typed ? `${run}&typed=${encodeURIComponent(typed.value.trim())}` : run;
+      load(button, send('POST', address, { 'x-csrf-token': localStorage.csrf ?? '' }));
+    }
     if (close !== undefined) dialog.close();
     if (logout !== undefined) load(button, logOut());
   });

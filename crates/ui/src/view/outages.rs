@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use swarm_client::{ClusterVolume, ServiceRow};
+use swarm_types::fault::Fault;
 use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
 
-use super::Scene;
 use super::parts::{message, more, service_link, time};
+use super::{Scene, problems};
 use crate::actions::{self, Target};
 use crate::address::Address;
 use crate::cluster::{Cluster, name, name_in_stack, stack};
@@ -164,18 +165,24 @@ fn cure<'a>(scene: &Scene<'a>, outage: &Outage<'a>) -> Markup {
         let described = if is_release || culprit.is_some() { root } else { outage.problem };
         return html! {
             p.clamp { (message(&described.text)) }
-            p.dim { (message(&outage.root.advice)) }
+            (problems::remedies(&outage.root.advice))
             @if let Some(row) = culprit { (actions::buttons(scene.visitor, Target::Service(row))) }
             @if is_release && has_earlier { (actions::buttons(scene.visitor, Target::Stack(&root.stack))) }
         };
     };
+    let advice = listed.problem.as_ref().map(|fault| fault.to_fault().advice).unwrap_or_default();
     let activity = &listed.volume.activity;
     let standby = listed.failover_node.and(activity.standby.as_ref());
     let backup = listed.restore_node.and(activity.last_backup.as_ref());
     html! {
         @if standby.is_none() && backup.is_none() {
-            @if let Some(fault) = &listed.problem { p { (message(&fault.with_advice())) } }
+            @if let Some(fault) = listed.problem.as_ref().map(Fault::from) {
+                p { (message(&fault.to_string())) }
+                @if let Some(advice) = fault.first_advice() { (problems::remedies(advice)) }
+            }
+            @if actions::offers_reset(listed) { (actions::buttons(scene.visitor, Target::Volume(listed))) }
         } @else {
+            @if let Some(first) = advice.remedies().first() { p { (message(&first.to_string())) } }
             p { "No task can reach that data. If it does not come back, continue with an older copy:" }
             ul {
                 @if let Some(it) = standby { li { "the standby copy, taken " (time(it.wall_taken_at())) } }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use maud::{Markup, html};
+use swarm_types::advice::Advice;
 use swarm_types::problem::{Incident, Problem, Severity, Subject};
 
 use super::parts::{Tone, badge, card, counted, message, more, time};
@@ -91,9 +92,18 @@ fn row(problem: &Problem, severity: Severity) -> Markup {
                     b { (message(&title)) }
                 }
                 @if title != problem.text { p.clamp { (message(&detail)) } }
-                @if !problem.advice.is_empty() { p.dim { (message(&problem.advice)) } }
+                (remedies(&problem.advice))
             }
             @if let Some(since) = problem.since { (time(since)) }
+        }
+    }
+}
+
+/// A paragraph for each remedy, least destructive first.
+pub(super) fn remedies(advice: &Advice) -> Markup {
+    html! {
+        @for (index, remedy) in advice.remedies().iter().enumerate() {
+            p.dim { @if index > 0 { "or " } (message(&remedy.to_string())) }
         }
     }
 }

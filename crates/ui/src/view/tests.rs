@@ -54,7 +54,7 @@ fn problem(kind: ProblemKind, object: &str, text: &str) -> Problem {
         stack: String::new(),
         since: None,
         text: text.to_owned(),
-        advice: String::new(),
+        advice: "".into(),
         cause: None,
         fault: None,
     }
@@ -149,7 +149,7 @@ async fn failing_route_is_an_outage_although_its_tasks_run() {
 async fn outage_blames_the_root_cause_and_offers_no_action_on_an_effect() {
     let mut cluster = cluster(&[]);
     let node = problem(ProblemKind::NodeDown, "w1", "node w1 is down");
-    let node = Problem { advice: "wait for the automatic failover".to_owned(), ..node };
+    let node = Problem { advice: "wait for the automatic failover".into(), ..node };
     let effect = problem(ProblemKind::RouteFailing, "web", "247 of 247");
     cluster.problems = vec![node, Problem { cause: Some("w1".to_owned()), ..effect }];
 

@@ -150,7 +150,7 @@ mod tests {
             stack: "shop".into(),
             since: None,
             text: missing.to_string(),
-            advice: String::new(),
+            advice: "".into(),
             cause: None,
             fault: Some(missing.to_fault()),
         };

@@ -272,7 +272,8 @@ fn only_the_advised_reset_starts_a_lost_member_and_on_a_node_of_its_own() {
     let homes = [1, 2, 3].map(|slot| db.node(slot));
     db.rig.world.down(homes[0]);
     db.rig.wait(48 * HOUR);
-    let advice = db.rig.world.problems().into_iter().map(|it| it.advice).collect::<String>();
+    let advice =
+        db.rig.world.problems().into_iter().map(|it| it.advice.to_string()).collect::<String>();
     assert_has(&advice, "`swarm volume reset --force pg1`");
     db.rig.world.change(Change::RemoveNode { node: homes[0], refuse_until: Default::default() });
     let view = db.rig.world.view();
@@ -482,7 +483,7 @@ fn two_members_on_one_node_are_a_warning_until_the_advised_move() {
             .problems()
             .into_iter()
             .find(|it| it.key == "service/db/spread")
-            .map(|it| it.advice)
+            .map(|it| it.advice.to_string())
     };
     rig.world.down(rig.nodes[2]);
     rig.service("db", 3, &["pg{{.Task.Slot}}"], |_| {});

@@ -24,6 +24,7 @@ mod pauses;
 mod placement;
 mod pools;
 mod problems;
+mod remedies;
 mod removal;
 mod repository;
 mod restores;

@@ -85,8 +85,8 @@ fn problems_of_a_volume_and_its_service_name_their_first_cause() {
         let found =
             Vec::from_iter(all.iter().map(|it| (it.kind, it.cause.as_ref().and_then(kind))));
         assert_eq!(found, expected, "{all:?}");
-        let removal = format!("volumes pg: `swarm node rm --force n{home}`");
-        assert!(all[0].kind != NodeDown || all[0].advice.contains(&removal), "{all:?}");
+        let reset = "`swarm volume reset --force pg` (service db starts empty";
+        assert!(all[0].kind != NodeDown || all[0].advice.contains(reset), "{all:?}");
     }
 }
 

@@ -65,7 +65,7 @@ fn advice(rig: &Rig) -> String {
     let found = Vec::from_iter(problems.iter().map(|it| (it.severity, it.text.as_str())));
     assert_eq!(found, [(Severity::Warning, WARNING)]);
     assert_eq!(rig.faults("pg"), "");
-    problems.remove(0).advice
+    problems.remove(0).advice.to_string()
 }
 
 #[test]

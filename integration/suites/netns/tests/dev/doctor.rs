@@ -11,12 +11,15 @@ fn nft(netns: &Netns, line: &str) {
     assert!(output.status.success(), "nft {line}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
+fn is_remedy(line: &str) -> bool {
+    line.starts_with("         fix: ") || line.starts_with("          or: ")
+}
+
 /// Lets `swarm doctor` look until it finds exactly these faults.
 fn finds(cluster: &Cluster, faults: &[&str]) {
     until(&format!("it finds {faults:?}"), || {
         let found = cluster.swarm("m1", &["doctor"]);
-        let lines: Vec<&str> =
-            found.stdout.lines().filter(|line| !line.starts_with("         fix: ")).collect();
+        let lines: Vec<&str> = found.stdout.lines().filter(|line| !is_remedy(line)).collect();
         let are_same = lines.len() == faults.len()
             && faults.iter().all(|fault| lines.iter().any(|line| line.contains(fault)));
         let code = if faults.is_empty() { 0 } else { 1 };

@@ -32,7 +32,7 @@ fn problem(text: &str) -> Problem {
         stack: stack.to_owned(),
         since: None,
         text: key.to_owned(),
-        advice: if marked.contains('!') { "act" } else { "" }.to_owned(),
+        advice: if marked.contains('!') { "act" } else { "" }.into(),
         cause: cause.map(str::to_owned),
         fault: None,
     }

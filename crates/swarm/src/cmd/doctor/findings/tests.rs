@@ -158,7 +158,7 @@ fn checks_do_not_repeat_what_the_managers_list() {
         stack: String::new(),
         since: None,
         text: "node n2 is down".to_owned(),
-        advice: String::new(),
+        advice: "".into(),
         cause: None,
         fault: None,
     };

@@ -1,0 +1,95 @@
+//! Volumes that tie a service to one host, in a stack whose other data fails over automatically.
+
+use std::collections::BTreeMap;
+
+use swarm_state::Snapshot;
+use swarm_types::Volume;
+use swarm_types::advice::{Advice, Loss, Remedy};
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option};
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::text::format_duration;
+use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL};
+
+use super::volumes::{key, of_volume};
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::members::member_of;
+use crate::{VolumeState, VolumeStatus};
+
+pub(super) fn problems(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
+    if view.is_single_host() || view.is_drill() {
+        return Vec::new();
+    }
+    let mounted = || statuses.iter().filter(|status| !status.services.is_empty());
+    let mut labels_by_stack = BTreeMap::new();
+    for status in mounted().filter(|status| !status.volume.stack.is_empty()) {
+        if let Some(labels) = failover_labels(&status.volume) {
+            labels_by_stack.insert(status.volume.stack.as_str(), labels);
+        }
+    }
+    let problem = |status: &VolumeStatus| {
+        let labels = labels_by_stack.get(status.volume.stack.as_str())?;
+        is_weak_link(view, status).then(|| weak_link(status, labels))
+    };
+    mounted().filter_map(problem).collect()
+}
+
+/// The options that give another volume the same automatic failover; `None` if this one has none.
+fn failover_labels(volume: &Volume) -> Option<String> {
+    let policy = volume.policy();
+    let interval = format_duration(policy.standby?);
+    let limit = format_duration(policy.auto_failover?);
+    Some(format!(
+        "--label-add {STANDBY_LABEL}={interval} --label-add {AUTO_FAILOVER_LABEL}={limit}"
+    ))
+}
+
+fn is_weak_link(view: &Snapshot, status: &VolumeStatus) -> bool {
+    let volume = &*status.volume;
+    // During an outage, the volume has a more urgent problem.
+    if status.state != VolumeState::Ready {
+        return false;
+    }
+    // Its tasks can run on any node.
+    if volume.scope != VolumeScope::Single || !volume.copy.has_data() {
+        return false;
+    }
+    // The other members serve without it.
+    if member_of(view, volume).is_some() {
+        return false;
+    }
+    // A standby copy covers the whole group.
+    let group = VolumeGroup::of(view, volume);
+    group.volumes.iter().all(|other| other.policy().standby.is_none())
+}
+
+fn weak_link(status: &VolumeStatus, labels: &str) -> Problem {
+    let volume = &*status.volume;
+    let name = volume.name();
+    let services = status.services.join(", ");
+    let path = &volume.anonymous_path;
+    let origin =
+        if path.is_empty() { String::new() } else { format!(", the anonymous volume at {path},") };
+    let text = format!(
+        "service {services} defeats the failover of stack {}: volume {name}{origin} has no standby \
+         copy, so the service stays down while its host is down",
+        volume.stack
+    );
+    let mut remedies = vec![Remedy::harmless(format!("run `swarm volume update {labels} {name}`"))];
+    // A volume with backups or history is no cache, and the managers would refuse the scope.
+    if copy_option(&volume.annotations.labels).is_none() {
+        let in_file = if path.is_empty() {
+            "give the volume the label".to_owned()
+        } else {
+            format!("mount a named volume at {path} with the label")
+        };
+        let action = format!(
+            "for a cache, run `swarm volume update --scope per-node {name}`; in a compose file, \
+             {in_file} `{SCOPE_LABEL}: per-node`"
+        );
+        let cost = format!("{services} starts empty on each new node");
+        remedies.push(Remedy::losing(Loss::VolumeData, action, cost));
+    }
+    let key = format!("{}/defeats_failover", key(volume));
+    let problem = of_volume(volume, key, ProblemKind::Standby, &text, "");
+    Problem { severity: Severity::Warning, advice: Advice::of(remedies), ..problem }
+}
