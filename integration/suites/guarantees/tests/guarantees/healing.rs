@@ -7,6 +7,7 @@ use guarantees::Mode;
 use crate::checkout::Checkout;
 use crate::hosts::Hosts;
 use crate::project::{MIGRATION, is_folder};
+use crate::remedies::Suspects;
 use crate::script::{StackAction, Step};
 use crate::stops::RunState;
 use crate::violation::{Verdict, Violation};
@@ -35,7 +36,8 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
         checkout.act(hosts, name, &StackAction::Run(step.command().unwrap().clone()))?;
     }
     let start = Instant::now();
-    let mut followed = Vec::new();
+    let mut followed: Vec<String> = Vec::new();
+    let mut suspects = Suspects::default();
     while let Err((violation, subjects)) =
         within(HEALING_TIMEOUT, || check_services(hosts, name, start))
     {
@@ -63,6 +65,7 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
         };
         let fix =
             fixes.find(|it| !followed.contains(it)).ok_or(Violation { check, ..violation })?;
+        suspects.add_stack(hosts, name);
         if fix.contains("--with-registry-auth") {
             checkout.act(hosts, name, &StackAction::LogIn)?;
         }
@@ -70,7 +73,7 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
         checkout.act(hosts, name, &StackAction::Run(step.command().unwrap().clone()))?;
         followed.push(fix);
     }
-    Ok(())
+    suspects.cured_by(&format!("`swarm {}`", followed.join("`, `swarm ")))
 }
 
 /// Each service with a healthy program has a witness of its spec for each replica.

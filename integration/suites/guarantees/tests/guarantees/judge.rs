@@ -13,6 +13,7 @@ use crate::checkout::Checkout;
 use crate::forecasts::{self, Loss};
 use crate::hosts::Hosts;
 use crate::registry::Registry;
+use crate::remedies::{self, Suspects};
 use crate::script::{Action, ClusterAction, Fault, Script, StackAction, Step};
 use crate::violation::{Verdict, Violation};
 use crate::{alerts, faults, healing, space};
@@ -186,12 +187,25 @@ impl Run<'_> {
                 Checkout::new("").act(hosts, "", &StackAction::Run(command.clone()))?
             }
             ClusterAction::Heal => {
+                let is_off = previous_loss.is_some() && !hosts.faulty.is_empty();
+                let suspects =
+                    if is_off { Suspects::of_lost_nodes(hosts) } else { Suspects::default() };
                 *loss = previous_loss;
                 faults::heal(hosts)?;
+                let may_fail_over =
+                    self.script.steps.iter().any(|it| it.line.contains("auto-failover"));
                 each(stacks, |stack| {
-                    let healed = healing::check(hosts, stack);
+                    let mut healed = healing::check(hosts, stack);
+                    if may_fail_over {
+                        healed =
+                            healed.and_then(|()| remedies::check_rescues(hosts, &stack.folder));
+                    }
                     self.note(stack.check(hosts).and(healed), Some(stack), position);
                 });
+                // A stack that has ended may not have come back with all its rows.
+                if stacks.iter().all(|stack| !stack.has_ended) {
+                    suspects.cured_by("starting the host")?;
+                }
             }
         }
         Ok(())

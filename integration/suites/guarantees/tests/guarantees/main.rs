@@ -2,7 +2,7 @@
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
 //! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`],
-//! [`undo`], [`space`] and [`healing`]. They read only the output of commands, the alerts, the disks
+//! [`undo`], [`space`], [`remedies`] and [`healing`]. They read only the output of commands, the alerts, the disks
 //! and the reports of the [`witnesses`].
 
 #![cfg(test)]
@@ -27,6 +27,7 @@ mod project;
 mod pulls;
 mod registry;
 mod releases;
+mod remedies;
 mod scene;
 mod script;
 mod service;
