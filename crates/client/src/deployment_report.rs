@@ -4,6 +4,7 @@ use swarm_types::fault::RolloutFault;
 use swarm_types::image::familiar;
 use swarm_types::object::deployment::{
     DeployAction, DeploymentFailure, DeploymentState, DeploymentView, RolloutState, ServiceView,
+    rollback_arguments,
 };
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::text::short_id;
@@ -93,17 +94,11 @@ pub fn failures(deployment: &DeploymentView) -> Vec<String> {
     }
     if deployment.offers_data_rollback {
         lines.push(format!(
-            "if this release has damaged the data, set aside all writes since it began with `swarm stack rollback --data {}`",
-            rollback_arguments(&deployment.stack, deployment.revision.saturating_sub(1))
+            "if this release has damaged the data, set aside all writes since the restore point with `swarm stack rollback --data {}`",
+            rollback_arguments(&deployment.stack, deployment.data_undo_revision)
         ));
     }
     lines
-}
-
-/// With its revision, a printed rollback still means the same after another deploy. 0 is the state that no
-/// deployment recorded.
-fn rollback_arguments(stack: &str, revision: u64) -> String {
-    if revision == 0 { stack.to_owned() } else { format!("--revision {revision} {stack}") }
 }
 
 fn not_undone(service: &ServiceView) -> Option<String> {
@@ -158,7 +153,7 @@ fn last_line(deployment: &DeploymentView) -> String {
             format!(
                 "{subject} failed and was not rolled back for {retained}: see {inspect}. If the \
                  earlier image can read what the new one wrote, run `swarm stack rollback {}`",
-                rollback_arguments(stack, deployment.target_revision)
+                rollback_arguments(stack, deployment.undo_revision)
             )
         }
         DeploymentState::RolledBack => {
@@ -188,7 +183,7 @@ fn failed(deployment: &DeploymentView, inspect: &str) -> String {
     format!(
         " failed{and}. Its services may run mixed versions: see {inspect}, and deploy again or run \
          `swarm stack rollback {}`",
-        rollback_arguments(&deployment.stack, deployment.target_revision)
+        rollback_arguments(&deployment.stack, deployment.undo_revision)
     )
 }
 
@@ -419,7 +414,8 @@ mod tests {
     fn printed_rollbacks_name_their_revision() {
         for state in [DeploymentState::Failed, DeploymentState::NotRolledBack] {
             let mut failed = deployment(state, Vec::new());
-            failed.target_revision = 5;
+            failed.undo_revision = Some(5);
+            failed.data_undo_revision = Some(7);
             failed.offers_data_rollback = true;
 
             let lines = result(&failed);

@@ -65,6 +65,8 @@ pub(crate) fn deployment(state: DeploymentState, services: Vec<ServiceView>) -> 
         is_first: false,
         is_rollback: false,
         target_revision: 0,
+        undo_revision: None,
+        data_undo_revision: None,
         index: 0,
         created_at: Timestamp::default(),
         state,

@@ -151,6 +151,7 @@ pub use swarm_proto::v1::import_volume_response::Outcome as Imported;
 pub use swarm_proto::v1::listed_volume::State as VolumeState;
 pub use swarm_proto::v1::wait_request::Condition as WaitCondition;
 pub use swarm_types::object::volume::CopyRole;
+pub use swarm_types::timeline::VolumeSnapshot;
 pub use tar::{MAX_FRAME_BYTES, Tar};
 pub use task_lookup::{Prefer, ServiceOrTask, with_data_hostname};
 pub use tasks::{
@@ -161,7 +162,6 @@ pub use transport::Handler;
 pub use ui::PageLink;
 pub use usage::{Usage, UsagePoint, UsageRange, UsageSubject};
 pub use users::{NewUser, SavedUser};
-pub use volume_data::VolumeSnapshot;
 pub use volume_history::HistoryOf;
 pub use volume_operations::{EndedOperation, PlannedOperation, StartedOperation, VolumeOperation};
 pub use volumes::{LocalVolume, Missing, PrunedVolumes, Sizes};

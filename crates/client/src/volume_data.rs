@@ -8,9 +8,9 @@ use futures::{StreamExt, stream};
 use swarm_proto::v1::import_volume_request::{Header, Part, TopFolder};
 use swarm_proto::v1::import_volume_response::Outcome;
 use swarm_proto::{field, v1};
+use swarm_types::NodeId;
 use swarm_types::disruption::Disruption;
-use swarm_types::history::StackRevision;
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::timeline::VolumeSnapshot;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{oneshot, watch};
 use tonic::{Response, Status, Streaming};
@@ -22,69 +22,9 @@ use crate::{CALL_DEADLINE, Client, ClientError};
 /// How long restic may take to list the snapshots of a repository.
 const SNAPSHOTS_DEADLINE: Duration = Duration::from_secs(600);
 
-/// A backup in the repository of a volume.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct VolumeSnapshot {
-    /// restic's id.
-    pub id: String,
-    /// The point in time that it captures.
-    pub time: Timestamp,
-    /// It has no write that began after this time.
-    pub completed_at: Timestamp,
-    /// The stack that its volume had.
-    pub stack: String,
-    /// The release that the data belongs to; `None` if the stack had no recorded deployment.
-    pub revision: Option<StackRevision>,
-    /// The same for all volumes of a backup; empty if Swarm has not made the snapshot.
-    pub backup: String,
-    /// The only folder that was saved; empty for the whole volume.
-    pub path: String,
-    /// Size of the files on disk.
-    pub bytes: u64,
-    /// The same for snapshots that show the same data at different times.
-    pub origin: String,
-    /// The id under which its cluster owned the repository.
-    pub cluster: String,
-    /// The images of the tasks that mounted the volume.
-    pub images: Vec<String>,
-}
-
-impl From<v1::VolumeSnapshot> for VolumeSnapshot {
-    fn from(it: v1::VolumeSnapshot) -> Self {
-        let time = Timestamp(it.time_ns);
-        let completed_at = Timestamp(it.completed_at_ns);
-        let v1::VolumeSnapshot {
-            id,
-            backup,
-            path,
-            bytes,
-            origin,
-            cluster,
-            images,
-            stack,
-            revision,
-            ..
-        } = it;
-        let revision = revision.and_then(|it| it.try_into().ok());
-        Self {
-            id,
-            time,
-            completed_at,
-            stack,
-            revision,
-            backup,
-            path,
-            bytes,
-            origin,
-            cluster,
-            images,
-        }
-    }
-}
-
 impl Client {
     /// Lets a node list the snapshots of a volume, oldest first. `select` chooses one: `latest`, a
-    /// prefix of its id, or the id of its backup.
+    /// prefix of its id, or a prefix of its backup's id.
     ///
     /// # Errors
     ///
@@ -108,7 +48,10 @@ impl Client {
                 only_message(answer).await.map(Response::new)
             };
             let answer = self.read_once(list, SNAPSHOTS_DEADLINE).await?;
-            Ok(answer.snapshots.into_iter().map(VolumeSnapshot::from).collect())
+            let decode = |it: v1::VolumeSnapshot| {
+                VolumeSnapshot::try_from(it).map_err(|error| self.unreadable(error))
+            };
+            answer.snapshots.into_iter().map(decode).collect()
         })
     }
 

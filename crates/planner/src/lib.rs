@@ -122,6 +122,7 @@ mod slots;
 mod stack;
 #[cfg(test)]
 mod testing;
+mod timeline;
 mod timing;
 mod verdicts;
 mod versions;
@@ -164,6 +165,7 @@ pub use route_status::{add_requests, route_statuses};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use slots::TaskCounts;
+pub use timeline::{ChoiceError, ChoiceRequest, choose_states, repositories_to_read};
 pub use versions::{Rotation, Version, rotation};
 pub use volumes::automatic::export_warnings;
 pub use volumes::history::history_policies;

@@ -23,15 +23,6 @@ pub(crate) fn revision_with_image(view: &Snapshot, stack: &str, spec: &ServiceSp
     with_image.map(|it| it.revision).max()
 }
 
-/// The arguments of a printed `swarm stack rollback`. With its revision, the command still means the same
-/// after another deploy.
-pub(crate) fn rollback_arguments(stack: &str, revision: Option<u64>) -> String {
-    match revision {
-        Some(revision) => format!("--revision {revision} {stack}"),
-        None => stack.to_owned(),
-    }
-}
-
 /// Whether the tasks of the service are those of `spec`, apart from forced restarts and from rotated
 /// secrets and configs.
 pub(crate) fn is_same_release(service: &Service, spec: &ServiceSpec) -> bool {

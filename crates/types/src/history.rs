@@ -80,6 +80,8 @@ pub struct RestoreSource {
     /// The node that has the state, and gets the copy. Any node can read a backup, so `None` then means
     /// the volume's node.
     pub node: Option<NodeId>,
+    /// The state has no write that began after this time; `None` if the caller doesn't know it.
+    pub taken_at: Option<Timestamp>,
 }
 
 /// Where an earlier state of a volume is kept.

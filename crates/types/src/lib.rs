@@ -97,6 +97,7 @@ mod start_failure;
 mod task_state;
 pub mod text;
 mod time;
+pub mod timeline;
 pub mod unsupported;
 pub mod update;
 pub mod validate;

@@ -61,6 +61,8 @@ pub static CALLS: &[Call] = &[
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::DeployStackResponse| {
             one(cx, &mut it.deployment, answers::deployment)
         })),
+    // The manager leaves out the volumes and deployments that the caller may not read.
+    Call::new("Control/ChooseStates", Deployer).unlogged(),
     Call::new("Control/RestoreStack", Deployer)
         .audit(|_, bytes| of(bytes, |it: v1::RestoreStackRequest| audit::deploy(it.stack, it.dry_run)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RestoreStackRequest| {

@@ -1,361 +1,87 @@
-//! Chooses the state to which each volume goes back.
+//! Asks the managers to which state each volume goes back.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::time::Duration;
-
-use swarm_types::history::SnapshotReason::{Periodic, Release, Removed, Replaced};
-use swarm_types::history::{RestoreSource, StackRevision};
+use futures::future::BoxFuture;
+use swarm_proto::v1::choose_states_response::{Answer, NoChoice};
+use swarm_proto::{field, v1};
 use swarm_types::{NodeId, Timestamp};
 
-use super::StateKind::{Backup, History, OldCopy};
-use super::{Gap, RestoreError, SavedState, Subject, Timeline, TimelineVolume};
+use super::{Backups, Choice, RestoreError, Subject, Target, Timeline};
+use crate::retry::read;
+use crate::{Client, ClientError, Consistency};
 
-/// A snapshot this close to the requested time beats any backup, which takes far longer to list and to
-/// restore. History that has not been thinned is always this close.
-const CLOSE_ENOUGH: Duration = Duration::from_secs(120);
-
-/// Where a user wants to go back to.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Target {
-    /// The newest state that was complete by this time, and never a later one.
-    At(Timestamp),
-    /// The moment whose id begins with this. A periodic snapshot or a backup may cover only one group, so
-    /// the other volumes go back to its time.
-    Id(String),
-    /// The last restore point of this revision, or else the one before the last release that changed something.
-    BeforeRelease(Option<u64>),
-}
-
-/// What happens to each volume.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Choice {
-    /// One for each volume that goes back, by name. Never empty.
-    pub states: Vec<SavedState>,
-    /// The other volumes.
-    pub unchanged: Vec<Unchanged>,
-    /// The volumes that have no data for a restore to replace, such as removed ones.
-    pub without_data: Vec<String>,
-    /// Where better states may be.
-    pub gaps: Vec<Gap>,
-    /// For the user, one sentence each.
-    pub warnings: Vec<String>,
-}
-
-/// A volume that keeps its data.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Unchanged {
-    /// Its name.
-    pub volume: String,
-    /// Why.
-    pub reason: UnchangedReason,
-}
-
-/// Why a volume keeps its data.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum UnchangedReason {
-    /// It should have a state for the target, but none was found. The user must accept that.
-    Missing,
-    /// It has neither history nor backups.
-    Unprotected,
-    /// It has only backups, and the target is a restore point.
-    NoHistory,
-    /// The target is what a restore replaced, and that restore left this volume alone.
-    NotReplaced,
-    /// It was created later, or removed earlier.
-    Absent,
-    /// Each node has its own copy.
-    PerNode,
-    /// The stack mounts it, but doesn't own it.
-    External,
-}
-
-impl fmt::Display for UnchangedReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Missing => "it has no snapshot from that time",
-            Self::Unprotected => "it has no history and no backup",
-            Self::NoHistory => "it has no history",
-            Self::NotReplaced => "it is not part of that snapshot",
-            Self::Absent => "it did not exist at that time",
-            Self::PerNode => "each node has its own copy",
-            Self::External => "it does not belong to this stack",
-        })
-    }
-}
-
-impl Choice {
-    /// The states as a request names them.
-    #[must_use]
-    pub fn sources(&self) -> Vec<RestoreSource> {
-        self.states.iter().map(SavedState::source).collect()
-    }
-
-    /// The state whose revision the services go back to.
-    #[must_use]
-    pub fn newest(&self) -> Option<&SavedState> {
-        self.states.iter().max_by_key(|it| it.from)
-    }
-
-    /// The time by which a job must have ended for its work to count as restored.
-    #[must_use]
-    pub fn taken_at(&self) -> Option<Timestamp> {
-        let newest = self.newest()?;
-        let alike = self
-            .states
-            .iter()
-            .filter(|it| it.kind == newest.kind && it.revision == newest.revision);
-        alike.map(|it| it.from).min()
-    }
-
-    /// The release of [`Self::newest`].
-    #[must_use]
-    pub fn revision(&self) -> Option<StackRevision> {
-        self.newest()?.revision
-    }
-}
-
-/// A [`Target`] in terms of one timeline.
-#[derive(Clone, Copy)]
-struct Goal<'t> {
-    time: Timestamp,
-    /// A state of the moment that the user has named.
-    named: Option<&'t SavedState>,
-}
-
-impl Goal<'_> {
-    /// Whether volumes without a state of the named moment are chosen by time.
-    fn goes_by_time(self) -> bool {
-        self.named.is_none_or(|it| matches!(it.kind, History(Periodic | Removed) | Backup))
-    }
-}
-
-impl Timeline {
-    /// Chooses a state for each volume. A single volume goes to `node`. In a stack, only the volumes whose
-    /// own node doesn't answer go there.
+impl Client {
+    /// Lists the subject's states, and has the managers choose one for each volume. Reads only the
+    /// repositories that they ask for. A single volume goes to `node`. In a stack, only the volumes whose own
+    /// node doesn't answer go there.
     ///
     /// # Errors
     ///
-    /// No volume has a state for the target, or the state would not be what the user means.
-    pub fn choose(&self, target: &Target, node: Option<NodeId>) -> Result<Choice, RestoreError> {
-        let mut homes = self.volumes.values().filter(|it| it.has_history && it.is_node_ready);
-        if let Some(gap) = homes.find_map(|it| self.node_gap(it.node)).filter(|_| node.is_none()) {
-            return Err(RestoreError::HomeSilent(gap.clone()));
-        }
-        let volumes = self.outside_volumes();
-        if self.states.is_empty() && self.gaps.is_empty() && !volumes.is_empty() {
-            return Err(RestoreError::OnlyOutside { subject: self.subject.clone(), volumes });
-        }
-        let goal = self.goal(target)?;
-        let candidates = self.candidates(goal, node);
-        let mut choice = Choice { gaps: self.gaps.clone(), ..Choice::default() };
-        for (name, volume) in &self.volumes {
-            choice.without_data.extend(volume.node.is_none().then(|| name.clone()));
-            match pick(name, volume, &candidates) {
-                Some(state) if goal.goes_by_time() && state.kind == History(Replaced) => {
-                    let subject = self.subject.clone();
-                    return Err(RestoreError::ReplacedBefore { subject, volume: name.clone() });
-                }
-                Some(state) => {
-                    let node = state.node.or(self.destination(volume, node));
-                    choice.states.push(SavedState { node, ..state.clone() });
-                }
-                None => {
-                    let reason = self.why_unchanged(name, volume, goal);
-                    choice.unchanged.push(Unchanged { volume: name.clone(), reason });
-                }
+    /// As [`Self::timeline`] and [`Self::choose_among`], and [`RestoreError::Future`].
+    pub fn choose_states<'a>(
+        &'a self,
+        subject: &'a Subject,
+        target: &'a Target,
+        node: Option<NodeId>,
+    ) -> BoxFuture<'a, Result<Choice, RestoreError>> {
+        Box::pin(async move {
+            if matches!(target, Target::At(time) if *time > Timestamp::now()) {
+                return Err(RestoreError::Future);
             }
-        }
-        leave_removed(&mut choice, goal);
-        if choice.states.is_empty() {
-            let subject = self.subject.clone();
-            return Err(if let Some(state) = goal.named.filter(|_| node.is_some()) {
-                RestoreError::Elsewhere { host: state.host.clone() }
-            } else if self.states.is_empty() && self.gaps.is_empty() {
-                RestoreError::NothingSaved(subject)
-            } else {
-                RestoreError::TooEarly { subject, gaps: choice.gaps }
-            });
-        }
-        // One volume's last snapshot is from before a release, and another's from after it. No code fits both.
-        let points = choice.states.iter().filter(|it| it.kind == History(Release));
-        if let Some(point) = points.min_by_key(|it| it.until).filter(|_| goal.named.is_none()) {
-            let time = self.find(&point.id)?.until;
-            if time < goal.time && choice.states.iter().any(|it| it.until > time) {
-                return self.choose(&Target::At(time), node);
-            }
-        }
-        choice.warnings = self.warnings(&choice, goal.time);
-        if let (Target::BeforeRelease(_), Some(point)) = (target, goal.named) {
-            choice.warnings.extend(self.failure_before(point));
-            choice.warnings.extend(self.point_before(point));
-            if *target == Target::BeforeRelease(None) {
-                choice.warnings.extend(self.repeat_after(point));
-            }
-        }
-        Ok(choice)
-    }
-
-    /// A state of the only moment with that id.
-    ///
-    /// # Errors
-    ///
-    /// No moment matches, or several do.
-    pub fn find(&self, id: &str) -> Result<&SavedState, RestoreError> {
-        let matching = self.states.iter().filter(|it| it.is_whole() && it.has_id(id));
-        if BTreeSet::from_iter(matching.clone().map(SavedState::moment)).len() > 1 {
-            return Err(RestoreError::AmbiguousId(id.to_owned()));
-        }
-        matching.max_by_key(|it| it.until).ok_or_else(|| RestoreError::NoSuchId {
-            subject: self.subject.clone(),
-            id: id.to_owned(),
-            gaps: self.gaps.clone(),
+            let mut timeline = self.timeline(subject, Backups::Skip).await?;
+            let answer = self.ask_for_choice(request(&timeline, target, node)).await?;
+            let Some(Answer::Unread(unread)) = answer else { return self.read_choice(answer) };
+            self.add_backups_of(&unread.volumes, &mut timeline, node).await?;
+            self.choose_among(&timeline, target, node).await
         })
     }
 
-    /// The volumes whose backups could change the choice from this timeline, which has none yet.
-    pub(super) fn repositories_for(&self, target: &Target, node: Option<NodeId>) -> Vec<String> {
-        let goal = self.goal(target).ok();
-        let is_local = goal.is_some_and(|goal| !goal.goes_by_time());
-        if is_local || matches!(target, Target::BeforeRelease(_)) {
-            return Vec::new();
-        }
-        let chosen = self.choose(target, node).unwrap_or_default().states;
-        let mut names = BTreeSet::from_iter(self.needing_backups(&chosen));
-        for state in &chosen {
-            let is_distant = goal.is_some_and(|it| it.time.since(state.until) > CLOSE_ENOUGH);
-            let last_backup = self.volumes.get(&state.volume).and_then(|it| it.last_backup);
-            if is_distant && last_backup > Some(state.until) {
-                names.insert(state.volume.clone());
-            }
-        }
-        Vec::from_iter(names)
+    /// As [`Self::choose_states`], but only among the states of this timeline.
+    ///
+    /// # Errors
+    ///
+    /// [`RestoreError::NoChoice`] if no volume has a state for the target, or the state would not be what the
+    /// user means.
+    pub fn choose_among<'a>(
+        &'a self,
+        timeline: &'a Timeline,
+        target: &'a Target,
+        node: Option<NodeId>,
+    ) -> BoxFuture<'a, Result<Choice, RestoreError>> {
+        Box::pin(async move {
+            let request =
+                v1::ChooseStatesRequest { is_final: true, ..request(timeline, target, node) };
+            self.read_choice(self.ask_for_choice(request).await?)
+        })
     }
 
-    /// The volumes that may have a better backup than their `chosen` state; all if nothing is chosen.
-    pub(super) fn needing_backups(&self, chosen: &[SavedState]) -> Vec<String> {
-        let needy = self.volumes.iter().filter(|(name, volume)| {
-            let is_covered = volume.has_history
-                && chosen.iter().any(|it| it.volume == **name && it.node == volume.node);
-            // A volume that was created again has no record of its predecessor's backups.
-            let may_have_backup = volume.last_backup.is_some()
-                || chosen
-                    .iter()
-                    .all(|it| it.volume != **name && volume.created_at > Some(it.until));
-            volume.exclusion.is_none() && may_have_backup && !is_covered
-        });
-        needy.map(|(name, _)| name.clone()).collect()
-    }
-
-    fn destination(&self, volume: &TimelineVolume, node: Option<NodeId>) -> Option<NodeId> {
-        let answers = volume.is_node_ready && self.node_gap(volume.node).is_none();
-        node.filter(|_| !answers || matches!(self.subject, Subject::Volume(_)))
-    }
-
-    fn goal(&self, target: &Target) -> Result<Goal<'_>, RestoreError> {
-        let named = match target {
-            Target::At(time) => return Ok(Goal { time: *time, named: None }),
-            Target::Id(id) => self.find(id)?,
-            Target::BeforeRelease(revision) => self.restore_point(*revision)?,
-        };
-        Ok(Goal { time: named.until, named: Some(named) })
-    }
-
-    /// The states that each volume may go back to. Volumes without one are left out.
-    fn candidates(&self, goal: Goal<'_>, node: Option<NodeId>) -> Candidates<'_> {
-        let is_named = |it: &SavedState| goal.named.is_some_and(|by| by.moment() == it.moment());
-        let named = self.states.iter().filter(|it| is_named(it) && it.is_whole());
-        let named = BTreeSet::from_iter(named.map(|it| &it.volume));
-        let complete = self.states.iter().filter(|it| it.until <= goal.time);
-        // A node that is cut off keeps taking snapshots of a copy that a failover has replaced.
-        let generations = BTreeSet::from_iter(complete.filter_map(|it| it.generation));
-        let newest_generations = BTreeMap::from_iter(generations);
-        let mut candidates = Candidates::new();
-        for state in self.states.iter().filter(|it| it.is_whole()) {
-            let Some(volume) = self.volumes.get(&state.volume) else { continue };
-            let follows_mate = volume.mates.iter().any(|it| named.contains(it))
-                && goal.named.is_some_and(|it| it.kind != History(Removed));
-            let fits = if named.contains(&state.volume) || follows_mate {
-                is_named(state)
-            } else {
-                goal.goes_by_time()
-                    && state.until <= goal.time
-                    && state.kind != OldCopy
-                    && (volume.stack.is_empty() || volume.stack == state.stack)
-                    && state
-                        .generation
-                        .is_none_or(|(id, it)| newest_generations.get(&id) == Some(&it))
-            };
-            let node = self.destination(volume, node);
-            let is_elsewhere = node.zip(state.node).is_some_and(|(wanted, it)| wanted != it);
-            if fits && !is_elsewhere && volume.exclusion.is_none() {
-                candidates.entry(&state.volume).or_default().push(state);
-            }
-        }
-        candidates
-    }
-
-    fn why_unchanged(
+    async fn ask_for_choice(
         &self,
-        name: &str,
-        volume: &TimelineVolume,
-        goal: Goal<'_>,
-    ) -> UnchangedReason {
-        let own = || self.states.iter().filter(|it| it.volume == name && it.kind != OldCopy);
-        let has_history = volume.has_history || own().any(|it| it.kind.is_history());
-        let has_backup = volume.last_backup.is_some() || own().any(SavedState::is_whole);
-        // A release creates its new volumes a moment before its restore point is taken.
-        let release = goal.named.and_then(|it| it.revision).map(|it| it.number.saturating_add(1));
-        let release = self.deployments.iter().find(|it| Some(it.revision) == release);
-        let time = release.map_or(goal.time, |it| it.created_at.min(goal.time));
-        if let Some(reason) = volume.exclusion {
-            reason
-        } else if self.node_gap(volume.node).is_some() && (has_history || has_backup) {
-            UnchangedReason::Missing
-        } else if goal.named.is_some_and(|it| matches!(it.kind, History(Replaced) | OldCopy)) {
-            UnchangedReason::NotReplaced
-        } else if volume.created_at.is_none_or(|it| it >= time) {
-            UnchangedReason::Absent
-        } else if !has_history && !has_backup {
-            UnchangedReason::Unprotected
-        } else if !has_history && !goal.goes_by_time() {
-            UnchangedReason::NoHistory
-        } else {
-            UnchangedReason::Missing
-        }
+        mut request: v1::ChooseStatesRequest,
+    ) -> Result<Option<Answer>, ClientError> {
+        request.stale = self.best_consistency().await? == Consistency::Stale;
+        Ok(read!(self.control().choose_states(request))?.answer)
+    }
+
+    fn read_choice(&self, answer: Option<Answer>) -> Result<Choice, RestoreError> {
+        let choice = match answer {
+            Some(Answer::Choice(choice)) => Some(choice),
+            Some(Answer::NoChoice(NoChoice { message, needs_node })) => {
+                return Err(RestoreError::NoChoice { message, needs_node });
+            }
+            Some(Answer::Unread(_)) | None => None,
+        };
+        Ok(field::part(choice, "choice").map_err(|error| self.unreadable(error))?)
     }
 }
 
-/// States by the name of their volume.
-type Candidates<'t> = BTreeMap<&'t str, Vec<&'t SavedState>>;
-
-/// The newest candidate that the volume's mates have too, or else its newest. Prefers its own node.
-fn pick<'t>(
-    name: &str,
-    volume: &TimelineVolume,
-    candidates: &Candidates<'t>,
-) -> Option<&'t SavedState> {
-    let is_shared = |state: &SavedState| {
-        let mut mates = volume.mates.iter().filter_map(|it| candidates.get(it.as_str()));
-        // Volumes are removed one by one, but only after their writers have stopped.
-        matches!(state.kind, History(Removed | Replaced))
-            || mates.all(|all| {
-                all.iter().any(|it| it.node == state.node && it.moment() == state.moment())
-            })
-    };
-    let own = candidates.get(name)?.iter().copied();
-    own.max_by_key(|it| (is_shared(it), it.until, it.node == volume.node, it.node))
-}
-
-/// A volume that was removed by the requested time stays so, unless that leaves nothing to restore.
-fn leave_removed(choice: &mut Choice, goal: Goal<'_>) {
-    let is_removed = |it: &SavedState| it.kind == History(Removed);
-    if goal.named.is_some_and(is_removed) || choice.states.iter().all(is_removed) {
-        return;
+fn request(timeline: &Timeline, target: &Target, node: Option<NodeId>) -> v1::ChooseStatesRequest {
+    v1::ChooseStatesRequest {
+        subject: Some((&timeline.subject).into()),
+        target: Some(target.into()),
+        node: node.map(field::put_id),
+        states: timeline.states.iter().map(Into::into).collect(),
+        gaps: timeline.gaps.iter().map(Into::into).collect(),
+        is_final: false,
+        stale: false,
     }
-    for state in choice.states.iter().filter(|it| is_removed(it)) {
-        let volume = state.volume.clone();
-        choice.unchanged.push(Unchanged { volume, reason: UnchangedReason::Absent });
-    }
-    choice.states.retain(|it| !is_removed(it));
 }

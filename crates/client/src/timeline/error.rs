@@ -1,5 +1,7 @@
 //! Why a stack or a volume cannot go back to a target.
 
+use swarm_types::timeline::gap_lines;
+
 use super::{Gap, Subject};
 use crate::ClientError;
 
@@ -12,93 +14,18 @@ pub enum RestoreError {
     /// The newest state would be chosen, which has the mistake too.
     #[error("that time is in the future: check the time zone, or add the date")]
     Future,
-    /// There are no states at all.
-    #[error(
-        "{0} has no history and no backups: check the name; `swarm volume snapshots VOLUME` \
-         also finds the backups of a removed volume"
-    )]
-    NothingSaved(Subject),
-    /// The stack has no states, and mounts volumes that aren't its own.
-    #[error(
-        "{subject} has no history and no backups, and these volumes don't belong to it: {}; restore \
-         them with `swarm volume restore VOLUME`", .volumes.join(", ")
-    )]
-    OnlyOutside {
-        /// The stack.
-        subject: Subject,
-        /// The names of these volumes.
-        volumes: Vec<String>,
+    /// The managers find no state for the target.
+    #[error("{message}")]
+    NoChoice {
+        /// Why, for the user.
+        message: String,
+        /// A volume's node did not answer, and the user may name another one.
+        needs_node: bool,
     },
-    /// All states are newer than the requested time.
-    #[error("{subject} has no snapshot from that time or earlier: see `{}`{}", .subject.list_command(), lines(.gaps))]
-    TooEarly {
-        /// The stack or volume.
-        subject: Subject,
-        /// Where more states may be.
-        gaps: Vec<Gap>,
-    },
-    /// No state has that id.
-    #[error("no such snapshot: {id}; use an id from `{}`{}", .subject.list_command(), lines(.gaps))]
-    NoSuchId {
-        /// The stack or volume.
-        subject: Subject,
-        /// What the user typed.
-        id: String,
-        /// Where more states may be.
-        gaps: Vec<Gap>,
-    },
-    /// The node that the user has named lacks the state.
-    #[error("that snapshot is on {host}, and can only be restored there: leave out --node")]
-    Elsewhere {
-        /// A node that has it.
-        host: String,
-    },
-    /// Several moments have an id with that start.
-    #[error("several snapshots begin with {0}: give more of the id")]
-    AmbiguousId(String),
-    /// The release has no restore point.
-    #[error(
-        "{subject} has no restore point {which}: Swarm takes one of volumes with the label \
-         swarm.volume.history before each release; choose a time from `{}` for `swarm \
-         stack restore`{}", .subject.list_command(), lines(.gaps)
-    )]
-    NoRestorePoint {
-        /// The stack.
-        subject: Subject,
-        /// Such as `of revision 3`.
-        which: String,
-        /// Where more states may be.
-        gaps: Vec<Gap>,
-    },
-    /// A restore has followed the last release.
-    #[error(
-        "stack {stack} was already restored after its last release: to go back before that release \
-         anyway, run `swarm stack restore {stack} --snapshot {id}`"
-    )]
-    RestoredSince {
-        /// The stack's name.
-        stack: String,
-        /// The release's restore point.
-        id: String,
-    },
-    /// The newest state by the requested time is data that the volume no longer had then.
-    #[error(
-        "volume {volume} got other data before that time, and has no snapshot of it by then: choose \
-         a later time, or an id from `{}`", .subject.list_command()
-    )]
-    ReplacedBefore {
-        /// The stack or volume.
-        subject: Subject,
-        /// The volume's name.
-        volume: String,
-    },
-    /// A volume's node is ready but did not answer, so another node's older state would be chosen.
-    #[error("{0}; try again, or choose another node with --node")]
-    HomeSilent(Gap),
     /// Some protected volumes have no state for the target.
     #[error(
         "found no snapshot from that time for {}: choose another time from `{}`, or add --partial \
-         to restore only the other volumes{}", .volumes.join(", "), .subject.list_command(), lines(.gaps)
+         to restore only the other volumes{}", .volumes.join(", "), .subject.list_command(), gap_lines(.gaps)
     )]
     Incomplete {
         /// The stack.
@@ -108,8 +35,4 @@ pub enum RestoreError {
         /// Where their states may be.
         gaps: Vec<Gap>,
     },
-}
-
-fn lines(gaps: &[Gap]) -> String {
-    Vec::from_iter(gaps.iter().map(|gap| format!("\n{gap}"))).concat()
 }

@@ -3,16 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{BoxFuture, join_all};
-use swarm_types::fault::OperationWarning;
 use swarm_types::history::HistorySnapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::{Node, NodeId, Timestamp};
+use swarm_types::{Node, NodeId};
 
-use super::{
-    Choice, Gap, RestoreError, SavedState, Subject, Target, Timeline, TimelineVolume,
-    UnchangedReason,
-};
+use super::{Gap, SavedState, Subject, Timeline, TimelineVolume};
 use crate::{Client, ClientError, ClusterVolume, Consistency, HistoryOf, RefusalCode};
 
 /// How many nodes are asked at once.
@@ -43,8 +39,7 @@ impl Client {
         backups: Backups,
     ) -> BoxFuture<'a, Result<Timeline, ClientError>> {
         Box::pin(async move {
-            let leader = self.info().await?.leader;
-            let consistency = leader.map_or(Consistency::Stale, |_| Consistency::Linearizable);
+            let consistency = self.best_consistency().await?;
             // An old copy turns into a snapshot. In this order, at least one of them is seen.
             let volumes = self.cluster_volumes(consistency).await?.value;
             let nodes = self.nodes(consistency).await?.value;
@@ -76,41 +71,20 @@ impl Client {
         reader: Option<NodeId>,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let names = timeline.needing_backups(&[]);
+            let own = timeline
+                .volumes
+                .iter()
+                .filter(|(name, _)| !timeline.outside_volumes.contains(*name));
+            let single = own.filter(|(_, volume)| !volume.is_per_node);
+            let names = Vec::from_iter(single.map(|(name, _)| name.clone()));
             self.add_backups_of(&names, timeline, reader).await
         })
     }
 
-    /// Chooses a state for each volume, as [`Timeline::choose`]. Reads only the repositories of volumes
-    /// that the history doesn't cover. A time that lists show for a snapshot selects that snapshot.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::timeline`] and [`Timeline::choose`].
-    pub fn choose_states<'a>(
-        &'a self,
-        subject: &'a Subject,
-        target: &'a Target,
-        node: Option<NodeId>,
-    ) -> BoxFuture<'a, Result<Choice, RestoreError>> {
-        Box::pin(async move {
-            if matches!(target, Target::At(time) if *time > Timestamp::now()) {
-                return Err(RestoreError::Future);
-            }
-            let mut timeline = self.timeline(subject, Backups::Skip).await?;
-            if let (Subject::Stack(stack), Target::BeforeRelease(_)) = (subject, target) {
-                let deployments = self.deployments(stack, Consistency::Linearizable).await?;
-                timeline.deployments = deployments.value;
-                let rows = self.services(Consistency::Linearizable).await?.value;
-                let services = Vec::from_iter(rows.into_iter().map(|row| row.service));
-                timeline.find_repeats(&services);
-            }
-            let listed = timeline.listed_target(target);
-            let names = timeline.repositories_for(listed.as_ref().unwrap_or(target), node);
-            self.add_backups_of(&names, &mut timeline, node).await?;
-            let listed = listed.or_else(|| timeline.listed_target(target));
-            timeline.choose(listed.as_ref().unwrap_or(target), node)
-        })
+    /// Snapshots can be listed and chosen without a quorum too.
+    pub(super) async fn best_consistency(&self) -> Result<Consistency, ClientError> {
+        let leader = self.info().await?.leader;
+        Ok(leader.map_or(Consistency::Stale, |_| Consistency::Linearizable))
     }
 
     async fn add_history(
@@ -136,7 +110,7 @@ impl Client {
         let adopted = timeline
             .volumes
             .iter()
-            .filter(|(_, volume)| !volume.former_stacks.is_empty() && volume.exclusion.is_none());
+            .filter(|(_, volume)| !volume.former_stacks.is_empty() && !volume.is_per_node);
         let adopted = Vec::from_iter(adopted.map(|(name, _)| name.clone()));
         for batch in asked.chunks(PARALLEL_NODES) {
             let mut calls = Vec::new();
@@ -176,7 +150,7 @@ impl Client {
         Ok(snapshots)
     }
 
-    async fn add_backups_of(
+    pub(super) async fn add_backups_of(
         &self,
         names: &[String],
         timeline: &mut Timeline,
@@ -217,7 +191,7 @@ impl Client {
 }
 
 impl Timeline {
-    /// The subject's volumes and old copies. `services` are the names of a stack's services.
+    /// The subject's volumes and old copies. `services` has the names of a stack's services.
     pub(super) fn of_cluster(
         subject: &Subject,
         volumes: &[ClusterVolume],
@@ -227,10 +201,9 @@ impl Timeline {
         let mut timeline = Self {
             subject: subject.clone(),
             volumes: BTreeMap::new(),
+            outside_volumes: BTreeSet::new(),
             states: Vec::new(),
             gaps: Vec::new(),
-            deployments: Vec::new(),
-            repeats: BTreeSet::new(),
         };
         if let Subject::Volume(name) = subject {
             // The repository outlives the volume.
@@ -241,27 +214,26 @@ impl Timeline {
                 Subject::Stack(stack) => tracked.volume.stack == *stack,
                 Subject::Volume(name) => tracked.volume.name() == name,
             };
-            if !is_own && !tracked.services.iter().any(|it| services.contains(it)) {
+            if !is_own {
+                if tracked.services.iter().any(|service| services.contains(service)) {
+                    timeline.outside_volumes.insert(tracked.volume.name().to_owned());
+                }
                 continue;
             }
-            let mut volume = describe(tracked, volumes, nodes);
-            if is_own {
-                let old = nodes.iter().flat_map(|node| SavedState::of_old_copies(tracked, node));
-                timeline.states.extend(old);
-            } else {
-                volume.exclusion = Some(UnchangedReason::External);
-            }
+            let old =
+                nodes.iter().flat_map(|node| SavedState::of_old_copies(&tracked.volume, node));
+            timeline.states.extend(old);
+            let volume = TimelineVolume {
+                node: tracked.node,
+                is_node_ready: nodes.iter().any(|it| Some(it.id) == tracked.node && is_ready(it)),
+                has_history: tracked.history.is_some(),
+                is_per_node: tracked.volume.scope == VolumeScope::PerNode,
+                stack: tracked.volume.stack.clone(),
+                former_stacks: tracked.volume.former_stacks.clone(),
+            };
             timeline.volumes.insert(tracked.volume.name().to_owned(), volume);
         }
         timeline
-    }
-
-    /// The names of the volumes that the stack mounts, but that don't belong to it.
-    #[must_use]
-    pub fn outside_volumes(&self) -> Vec<String> {
-        let volumes = self.volumes.iter();
-        let outside = volumes.filter(|(_, it)| it.exclusion == Some(UnchangedReason::External));
-        outside.map(|(name, _)| name.clone()).collect()
     }
 
     /// Adds the states that belong to the subject. A snapshot replaces the old copy that it was made from.
@@ -269,7 +241,6 @@ impl Timeline {
         for mut state in states {
             // An adopted volume brings its earlier states along. Their revisions aren't this stack's.
             if let Some(volume) = self.volumes.get(&state.volume)
-                && volume.exclusion != Some(UnchangedReason::External)
                 && volume.former_stacks.contains(&state.stack)
             {
                 state.stack.clone_from(&volume.stack);
@@ -285,40 +256,6 @@ impl Timeline {
             self.states.push(state);
         }
     }
-}
-
-fn describe(tracked: &ClusterVolume, all: &[ClusterVolume], nodes: &[Node]) -> TimelineVolume {
-    let volume = &tracked.volume;
-    let group = group_of(tracked, all);
-    let warning = volume.activity.release_point.as_ref().and_then(|it| it.warning.as_ref());
-    let backup = volume.activity.last_backup.as_ref().filter(|it| !it.is_partial);
-    TimelineVolume {
-        created_at: Some(volume.meta.wall_created_at()),
-        stack: volume.stack.clone(),
-        former_stacks: volume.former_stacks.clone(),
-        node: tracked.node,
-        is_node_ready: nodes.iter().any(|it| Some(it.id) == tracked.node && is_ready(it)),
-        mates: group.iter().skip(1).map(|it| it.volume.name().to_owned()).collect(),
-        has_history: group.iter().any(|it| it.volume.history().is_some()),
-        last_backup: backup.map(|it| it.taken_at),
-        lacks_last_point: matches!(warning, Some(OperationWarning::NoRestorePoint { .. })),
-        exclusion: (volume.scope == VolumeScope::PerNode).then_some(UnchangedReason::PerNode),
-    }
-}
-
-/// The volume, followed by those that one slot of a service mounts with it, directly or through another one.
-fn group_of<'v>(first: &'v ClusterVolume, all: &'v [ClusterVolume]) -> Vec<&'v ClusterVolume> {
-    let mut group = vec![first];
-    let is_near = |it: &&ClusterVolume| {
-        it.node.is_some() && it.node == first.node && it.volume.slot == first.volume.slot
-    };
-    while let Some(mate) = all.iter().filter(is_near).find(|other| {
-        group.iter().all(|it| it.volume.name() != other.volume.name())
-            && group.iter().flat_map(|it| &it.services).any(|it| other.services.contains(it))
-    }) {
-        group.push(mate);
-    }
-    group
 }
 
 fn is_ready(node: &Node) -> bool {

@@ -33,6 +33,7 @@ mod service;
 mod single_calls;
 mod stack_restore;
 mod task;
+mod timeline;
 mod token;
 mod user;
 mod volume;

@@ -60,6 +60,14 @@ impl v1::control_server::Control for Control {
         call.run(|id, _, request| self.roll_back_stack(id, request)).await
     }
 
+    async fn choose_states(
+        &self,
+        request: Request<v1::ChooseStatesRequest>,
+    ) -> Answer<v1::ChooseStatesResponse> {
+        self.caller(&request)?;
+        self.choice(request.into_inner()).await.map(Response::new)
+    }
+
     async fn restore_stack(
         &self,
         request: Request<v1::RestoreStackRequest>,

@@ -57,6 +57,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "RollbackService",
             "DeployStack",
             "RollbackStack",
+            "ChooseStates",
             "RestoreStack",
             "ListDeployments",
             "ForgetDeployments",

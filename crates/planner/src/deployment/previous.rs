@@ -9,6 +9,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
 use super::is_undone;
+use super::restore::may_have_written;
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
 /// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no
@@ -43,6 +44,37 @@ pub(crate) fn before_failure(view: &Snapshot, failed: &Deployment) -> Option<u64
         view.deployments_of(failed.stack()).map(AsRef::as_ref).collect();
     all.retain(|it| it.revision <= failed.revision);
     revision(&all).ok().flatten().map(|it| it.revision)
+}
+
+/// The revision whose restore point undoes a failed release. When releases have failed in a row, the first one
+/// may already have damaged the data. `None` unless `failed` is a failed release with a predecessor.
+pub(crate) fn data_before_failure(view: &Snapshot, failed: &Deployment) -> Option<u64> {
+    if !is_failed_release(failed) {
+        return None;
+    }
+    let stack = failed.stack();
+    let periods = view.volumes().filter(|it| it.stack == stack).filter_map(|it| it.history());
+    let period = periods.min().unwrap_or_default();
+    let earlier = view.deployments_of(stack).filter(|it| it.revision < failed.revision);
+    let mut first = failed.revision;
+    for deployment in Vec::from_iter(earlier).into_iter().rev() {
+        let has_point = view.at().since(deployment.meta.created_at) < period;
+        if !is_failed_release(deployment) || !has_point {
+            break;
+        }
+        if may_have_written(deployment) {
+            first = deployment.revision;
+        }
+    }
+    first.checked_sub(1).filter(|it| *it > 0)
+}
+
+fn is_failed_release(deployment: &Deployment) -> bool {
+    let has_failed = matches!(
+        deployment.status.state,
+        DeploymentState::RolledBack | DeploymentState::NotRolledBack | DeploymentState::Failed
+    );
+    has_failed && !deployment.is_rollback && !deployment.is_first
 }
 
 fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {

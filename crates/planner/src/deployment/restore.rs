@@ -342,6 +342,16 @@ impl<'v> Moment<'v> {
     }
 }
 
+/// Whether the deployment has started a migration, or brings another image.
+pub(super) fn may_have_written(deployment: &Deployment) -> bool {
+    let has_migrated = deployment.status.services.iter().any(|it| it.is_irreversible);
+    let has_new_image = deployment.services.iter().any(|entry| {
+        let specs = entry.spec.as_ref().zip(entry.before.as_ref());
+        specs.is_some_and(|(new, old)| !is_same_image(new.image(), old.image()))
+    });
+    has_migrated || has_new_image
+}
+
 /// Whether the stack's newest release has failed after it may have damaged data that has a restore point.
 pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> bool {
     let status = &deployment.status;
@@ -351,7 +361,7 @@ pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> 
             .entries()
             .any(|(entry, progress)| may_have_damaged(view, deployment, entry, progress.state))
     };
-    let may_have_written = match status.state {
+    let is_suspect = match status.state {
         DeploymentState::RolledBack | DeploymentState::NotRolledBack | DeploymentState::Failed => {
             has_migrated || has_rewritten()
         }
@@ -363,7 +373,7 @@ pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> 
             !is_missing && it.last >= deployment.meta.spec_version
         })
     };
-    may_have_written
+    is_suspect
         && !deployment.is_first
         && !deployment.is_rollback
         && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id)

@@ -41,7 +41,9 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         build_commits: commits.into_iter().collect(),
         is_first: deployment.is_first,
         is_rollback: deployment.is_rollback,
-        target_revision: target_revision(view, deployment),
+        target_revision: deployment.target_revision,
+        undo_revision: undo_revision(view, deployment),
+        data_undo_revision: previous::data_before_failure(view, deployment),
         index: deployment.meta.spec_version,
         created_at: deployment.meta.wall_created_at(),
         state: deployment.status.state,
@@ -56,13 +58,12 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
     }
 }
 
-/// For a release that has failed and is still in place, this is the target of the rollback that would undo it.
-fn target_revision(view: &Snapshot, deployment: &Deployment) -> u64 {
+fn undo_revision(view: &Snapshot, deployment: &Deployment) -> Option<u64> {
     match deployment.status.state {
         DeploymentState::Failed | DeploymentState::NotRolledBack if !deployment.is_rollback => {
-            previous::before_failure(view, deployment).unwrap_or_default()
+            previous::before_failure(view, deployment)
         }
-        _ => deployment.target_revision,
+        _ => None,
     }
 }
 

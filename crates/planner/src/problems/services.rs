@@ -7,9 +7,12 @@ use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::convergence::ending;
 use swarm_types::fault::{Fault, Output, RolloutFault, RouteFault, TaskFault};
-use swarm_types::object::deployment::{DeploymentFailure, DeploymentState, RolloutState};
+use swarm_types::object::deployment::{
+    DeploymentFailure, DeploymentState, RolloutState, rollback_arguments,
+};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Deployment, Service, ServiceKind, Task, TaskState};
 
@@ -28,7 +31,7 @@ use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::slots::eligibility::no_suitable_node;
 use crate::slots::{Obstacle, ServiceSlots, granted};
-use crate::stack::{newest, rollback_arguments};
+use crate::stack::newest;
 use crate::volumes::folders;
 use crate::{VolumeState, VolumeStatus, route_status};
 
@@ -378,11 +381,17 @@ fn failed_deployment(
     }
     let target = || rollback_arguments(stack, previous::before_failure(view, deployment));
     let advice = if offers_data_rollback(view, deployment) {
-        let before = rollback_arguments(stack, revision.checked_sub(1).filter(|it| *it > 0));
-        format!(
-            "deploy a fix; or, if the release has damaged the data, set aside all writes since it began \
-             with `swarm stack rollback --data {before}`"
-        )
+        let before = rollback_arguments(stack, previous::data_before_failure(view, deployment));
+        Advice::of([
+            Remedy::harmless("deploy a fix"),
+            Remedy::losing(
+                Loss::RecentWrites,
+                format!(
+                    "if the release has damaged the data, run `swarm stack rollback --data {before}`"
+                ),
+                "sets aside all writes since the restore point",
+            ),
+        ])
     } else if status.state == DeploymentState::RolledBack
         || deployment.is_first
         || deployment.is_rollback
@@ -390,15 +399,16 @@ fn failed_deployment(
         format!(
             "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
         )
+        .into()
     } else if status.failures.iter().any(|it| matches!(it.fault, RolloutFault::DataChanged { .. }))
     {
         format!(
             "deploy a fix; or, if the earlier image can read what the new one wrote, run `swarm stack \
              rollback {}`",
             target()
-        )
+        ).into()
     } else {
-        format!("roll back with `swarm stack rollback {}`, or deploy a fix", target())
+        format!("roll back with `swarm stack rollback {}`, or deploy a fix", target()).into()
     };
     let candidates = failure.map(|it| service_key(&it.service));
     let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);
@@ -410,7 +420,7 @@ fn failed_deployment(
         severity: if is_broken { Severity::Fault } else { Severity::Warning },
         stack: stack.to_owned(),
         since: Some(deployment.meta.wall_updated_at()),
-        advice: advice.into(),
+        advice,
         cause,
         fault: failure.map(|it| it.fault.to_fault()),
         ..fault(key, ProblemKind::DeploymentFailed, stack, &text)

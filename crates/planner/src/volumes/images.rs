@@ -5,6 +5,7 @@
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
+use swarm_types::object::deployment::rollback_arguments;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_image::{ImageRecord, is_same_image};
@@ -15,7 +16,7 @@ use super::history::period;
 use super::writers::{Data, written};
 use crate::known_image::{has_data_path, known_image};
 use crate::mounts::{Mounter, was_created_with_options};
-use crate::stack::{revision_with_image, rollback_arguments};
+use crate::stack::revision_with_image;
 
 /// The volume that refuses the image of a task, with its record of the newer image.
 pub(crate) fn refusal<'v>(

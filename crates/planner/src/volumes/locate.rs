@@ -224,9 +224,7 @@ pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>)
             "use its copy on {0} with `swarm volume adopt {name} {0}`",
             hostname(node)
         )),
-        (.., Some(recovery)) => {
-            Remedy::losing(Loss::RecentWrites, recovery.advice(name, ""), recovery.cost())
-        }
+        (.., Some(recovery)) => recovery.remedy(view, volume),
         ([], [], None) => Remedy::losing(
             Loss::RecentWrites,
             format!("restore its files on a node and run `swarm volume adopt {name} NODE`"),

@@ -7,15 +7,19 @@ use swarm_types::advice::{Loss, Remedy};
 use swarm_types::{NodeId, Service, Volume, VolumeId};
 
 use super::group::VolumeGroup;
+use super::history::period;
 use super::locate::locate;
 use super::members::{member_of, own_volumes};
 use super::standby::standby_problem;
 use crate::mounts::users_of;
+use crate::timeline::lineage::Lineage;
 
 /// The newest usable data of a volume, apart from its current copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Recovery {
     Standby,
+    /// The history on this node, which had the standby copy until a restore replaced the volume's data.
+    History(NodeId),
     Backup,
     Dump,
 }
@@ -28,24 +32,37 @@ impl Recovery {
         {
             return Some(Self::Standby);
         }
+        if let Some(node) = former_standby_with_history(view, volume) {
+            return Some(Self::History(node));
+        }
         let backup = volume.activity.last_backup.as_ref()?;
         Some(if backup.is_partial { Self::Dump } else { Self::Backup })
     }
 
-    /// What the user gives up by continuing with this data.
-    pub(super) const fn cost(self) -> &'static str {
-        match self {
+    /// How to continue with this data, and what the user gives up by that.
+    pub(crate) fn remedy(self, view: &Snapshot, volume: &Volume) -> Remedy {
+        let cost = match self {
+            Self::History(_) => "loses the writes since that snapshot",
             Self::Standby => "loses the writes since that copy",
             Self::Backup | Self::Dump => "loses the writes since that backup",
-        }
+        };
+        Remedy::losing(Loss::RecentWrites, self.advice(view, volume, ""), cost)
     }
 
     /// `force_flag` follows the subcommand that replaces the current copy.
-    pub(super) fn advice(self, name: &str, force_flag: &str) -> String {
+    fn advice(self, view: &Snapshot, volume: &Volume, force_flag: &str) -> String {
+        let name = volume.name();
+        let backup = volume.activity.last_backup.as_ref();
+        let is_abandoned = backup.is_some_and(|it| Lineage::of(volume).has_abandoned(it.taken_at));
         match self {
             Self::Standby => {
                 format!("use its standby copy with `swarm volume failover{force_flag} {name}`")
             }
+            Self::History(node) => newest_state_advice(view, name, node, force_flag),
+            Self::Backup if is_abandoned => format!(
+                "restore the last backup that no restore or failover has abandoned with `swarm volume \
+                 restore{force_flag} --at now {name} --node NODE`"
+            ),
             Self::Backup => {
                 format!(
                     "restore its backup with `swarm volume restore{force_flag} {name} --node NODE`"
@@ -58,8 +75,35 @@ impl Recovery {
     }
 }
 
-/// The commands that recover the volumes of a dead host; `None` if none has a standby copy, a backup or
-/// other members.
+/// A restore gives up the standby copy until the next round, but that node keeps the volume's history.
+fn former_standby_with_history(view: &Snapshot, volume: &Volume) -> Option<NodeId> {
+    if volume.activity.standby.is_some() || period(view, volume).is_none() {
+        return None;
+    }
+    let former = volume.activity.superseded.iter().rfind(|copy| {
+        // Of the copies that wait for a round, only standby copies have a name.
+        copy.awaits_round
+            && !copy.name.is_empty()
+            && !copy.is_unfinished
+            && Some(copy.node) != volume.node
+            && view.node(&copy.node).is_some()
+            && !view.is_down(copy.node)
+    });
+    former.map(|it| it.node)
+}
+
+/// `--at now` follows the volume's lineage, and takes a backup if that is newer than the history.
+fn newest_state_advice(view: &Snapshot, name: &str, node: NodeId, force_flag: &str) -> String {
+    let host = view.node(&node).map(|it| it.reference(view.namesakes(it)));
+    let host = host.unwrap_or_default();
+    format!(
+        "restore its newest usable state from the history on {host} with `swarm volume \
+         restore{force_flag} --at now --node {host} {name}`"
+    )
+}
+
+/// The commands that recover the volumes of a dead host; `None` if none has a standby copy, history on
+/// another node, a backup or other members.
 #[must_use]
 pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
     let mut volumes =
@@ -79,13 +123,13 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
         // One command recovers a group. A second failover would move the group again.
         let group = VolumeGroup::of(view, volume).volumes.into_iter();
         let included = group.filter(|it| match recovery {
-            Recovery::Standby => true,
+            Recovery::Standby | Recovery::History(_) => true,
             Recovery::Backup => it.policy().path.is_none(),
             Recovery::Dump => false,
         });
         covered.extend(included.map(|it| it.id));
         let name = volume.name();
-        steps.push(format!("for volume {name}, {}", recovery.advice(name, " --force")));
+        steps.push(format!("for volume {name}, {}", recovery.advice(view, volume, " --force")));
     }
     (!steps.is_empty()).then(|| {
         format!("if the host is lost, make sure that it is off, and {}", steps.join(", and "))

@@ -93,6 +93,8 @@ mirror!(DeploymentView {
     services: list,
     drifted_services: same,
     offers_data_rollback: same,
+    undo_revision: same,
+    data_undo_revision: same,
     stopped_services: same,
     lost_images: same,
     index: same,

@@ -22,4 +22,6 @@ mirror!(HistorySnapshot {
 } as { taken_at_ns = taken_at: time, completed_at_ns = completed_at: time });
 mirror!(StackRevision { deployment: id, number: same });
 mirror!(HistoryPolicy { volumes: list, revision: maybe } as { period_ns = period: span });
-mirror!(RestoreSource { volume: same, kind: word, id: same, node: maybe_id });
+mirror!(RestoreSource { volume: same, kind: word, id: same, node: maybe_id } as {
+    taken_at_ns = taken_at: maybe_time
+});

@@ -28,6 +28,7 @@ mod secret;
 mod service;
 pub(crate) mod task;
 mod task_spec;
+mod timeline;
 mod user;
 mod volume;
 mod volume_operation;

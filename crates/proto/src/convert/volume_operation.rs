@@ -95,7 +95,7 @@ mirror!(OldCopy {
     replaced_by: maybe_id,
     cause: maybe_word,
     revision: maybe,
-} as { left_at_ns = left_at: time });
+} as { left_at_ns = left_at: time, rewound_to_ns = rewound_to: maybe_time });
 mirror!(SupersededCopy {
     node: id,
     generation: same,

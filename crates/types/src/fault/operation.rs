@@ -120,13 +120,8 @@ faults! {
         StackBackupFailed "stack_backup_failed" { cause: Box<OperationFault> }
             => "the backup with the stack's other volumes failed";
         /// A failover was requested for a volume without a standby copy.
-        NoStandby "failover_without_standby" { volume: String }
-            => format!("volume {volume} has no standby copy"),
-            advice::Remedy::losing(
-                Loss::RecentWrites,
-                format!("restore a backup with `swarm volume restore {volume} --node NODE`"),
-                "loses the writes since that backup",
-            );
+        NoStandby "failover_without_standby" { volume: String, remedy: Advice }
+            => format!("volume {volume} has no standby copy");
         /// The node that has the standby copy is not connected.
         StandbyNotReady "standby_node_not_ready" { node: String }
             => format!("node {node} is not ready, which has the standby copy");

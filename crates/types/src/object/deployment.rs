@@ -425,9 +425,13 @@ pub struct DeploymentView {
     pub is_first: bool,
     /// As in [`Deployment`].
     pub is_rollback: bool,
-    /// As in [`Deployment`]. For a failed release that is still in place, the target of the rollback that
-    /// would undo it.
+    /// As in [`Deployment`].
     pub target_revision: u64,
+    /// For a failed release that is still in place: the revision to which a rollback returns.
+    pub undo_revision: Option<u64>,
+    /// For a failed release: the revision whose restore point has the data from before it, and from before
+    /// the failed releases that directly precede it.
+    pub data_undo_revision: Option<u64>,
     /// Index of the log entry that wrote its specs.
     pub index: u64,
     /// When it began.
@@ -448,6 +452,16 @@ pub struct DeploymentView {
     /// The images that a rollback to it needs, and that neither a node nor a registry has. Only the list of a
     /// stack's deployments has them.
     pub lost_images: Vec<String>,
+}
+
+/// The arguments of a printed `swarm stack rollback`. With its revision, the command still means the same
+/// after another deploy.
+#[must_use]
+pub fn rollback_arguments(stack: &str, revision: Option<u64>) -> String {
+    match revision {
+        Some(revision) => format!("--revision {revision} {stack}"),
+        None => stack.to_owned(),
+    }
 }
 
 /// A service of a [`DeploymentView`]. The numbers of tasks are those of the present time.

@@ -25,6 +25,9 @@ pub struct OldCopy {
     pub cause: Option<OperationKind>,
     /// The release that its data belongs to.
     pub revision: Option<StackRevision>,
+    /// The time whose data the volume continued with, which abandoned all later states. `None` unless a restore
+    /// or a failover has replaced the copy with a state of a known time.
+    pub rewound_to: Option<Timestamp>,
 }
 
 /// A copy that the current copy has made unnecessary. A reset, an adoption and a restore without history drop
@@ -90,6 +93,7 @@ impl OldCopy {
             replaced_by: None,
             cause: None,
             revision: None,
+            rewound_to: None,
         }
     }
 

@@ -75,6 +75,12 @@ impl RestoreSource {
     /// The volume's backup with that id, or its newest one if `id` is empty.
     #[must_use]
     pub fn backup(volume: &str, id: &str) -> Self {
-        Self { volume: volume.to_owned(), kind: SourceKind::Backup, id: id.to_owned(), node: None }
+        Self {
+            volume: volume.to_owned(),
+            kind: SourceKind::Backup,
+            id: id.to_owned(),
+            node: None,
+            taken_at: None,
+        }
     }
 }

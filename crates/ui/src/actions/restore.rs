@@ -79,7 +79,7 @@ impl From<RestoreError> for Refusal {
     fn from(error: RestoreError) -> Self {
         match error {
             RestoreError::Client(error) => error.into(),
-            RestoreError::Incomplete { .. } | RestoreError::HomeSilent(_) => {
+            RestoreError::Incomplete { .. } | RestoreError::NoChoice { needs_node: true, .. } => {
                 Self::conflict(format!("{error}. Only `swarm stack restore` has that option."))
             }
             _ => Self::conflict(error.to_string()),

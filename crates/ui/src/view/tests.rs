@@ -71,6 +71,8 @@ fn deployment(revision: u64) -> DeploymentView {
         is_first: false,
         is_rollback: false,
         target_revision: 0,
+        undo_revision: None,
+        data_undo_revision: None,
         index: 0,
         created_at: Timestamp(0),
         state: DeploymentState::Completed,

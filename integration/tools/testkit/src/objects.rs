@@ -155,5 +155,11 @@ pub fn stack_restore(name: &str) -> StackRestore {
 #[must_use]
 pub fn history_source(volume: &str) -> RestoreSource {
     let id = OperationId::MAX.to_string();
-    RestoreSource { volume: volume.to_owned(), kind: SourceKind::Local, id, node: None }
+    RestoreSource {
+        volume: volume.to_owned(),
+        kind: SourceKind::Local,
+        id,
+        node: None,
+        taken_at: None,
+    }
 }

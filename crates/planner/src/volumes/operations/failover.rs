@@ -16,6 +16,7 @@ use super::start::OperationRequest;
 use crate::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
+use crate::volumes::recovery::Recovery;
 use crate::volumes::standby::standby_problem;
 use crate::volumes::target::ready;
 
@@ -113,7 +114,11 @@ pub(super) fn standby_node(
     now: ClusterTime,
     warnings: &mut Vec<String>,
 ) -> Result<NodeId, OperationFault> {
-    let missing = || OperationFault::NoStandby { volume: volume.name().to_owned() };
+    let missing = || {
+        let recovery = Recovery::of(view, volume).unwrap_or(Recovery::Backup);
+        let remedy = recovery.remedy(view, volume).into();
+        OperationFault::NoStandby { volume: volume.name().to_owned(), remedy }
+    };
     let standby = volume.activity.standby.as_ref().ok_or_else(missing)?;
     let node = node_name(view, standby.node);
     if ready(view, standby.node).is_none() {

@@ -15,6 +15,7 @@ use swarm_types::{Change, ClusterTime, Expect, Expected, NodeId, ObjectId, Opera
 
 use super::{auto_failover, failover, obsolete, restore, retry};
 use crate::node_names::node_name;
+use crate::timeline::lineage::rewinds_to;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::stack_revision;
 use crate::volumes::pool::is_pooled;
@@ -184,6 +185,7 @@ impl<'v> Running<'v> {
             if let Some(left) = activity.old_copy_mut(volume.generation) {
                 left.replaced_by = Some(operation.id);
                 left.cause = Some(operation.kind);
+                left.rewound_to = rewinds_to(volume, operation);
                 left.revision = stack_revision(view, &volume.stack);
             }
             if let Some(lost) = lost_writes {

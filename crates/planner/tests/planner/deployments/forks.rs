@@ -33,6 +33,7 @@ fn running(source: &StackSpec) -> Rig {
 fn forking(rig: &Rig, files: StackSpec) -> StackSpec {
     let view = rig.world.view();
     let states = view.volumes().map(|it| RestoreSource {
+        taken_at: None,
         volume: it.name().to_owned(),
         kind: SourceKind::Local,
         id: OperationId::MIN.to_string(),

@@ -2,14 +2,15 @@
 
 use swarm_access::Caller;
 use swarm_planner::{
-    AdmissionContext, ConflictPolicy, ImageReadings, ReplacedBinds, StackRestoreRequest,
-    admit_restore, obsolete_copies, volume_jobs,
+    AdmissionContext, ChoiceRequest, ConflictPolicy, ImageReadings, ReplacedBinds,
+    StackRestoreRequest, admit_restore, choose_states, obsolete_copies, volume_jobs,
 };
 use swarm_types::history::{RestoreSource, SnapshotReason};
-use swarm_types::object::volume_operation::OperationKind::Restore;
+use swarm_types::object::volume_operation::OperationKind::{Failover, Restore};
 use swarm_types::spec::NAMESPACE_LABEL;
+use swarm_types::timeline::{SavedState, StateKind, Subject, Target, VolumeSnapshot};
 use swarm_types::volume_policy::HISTORY_LABEL;
-use swarm_types::{Change, OperationId, ServiceId};
+use swarm_types::{Change, OperationId, ServiceId, Timestamp};
 use testkit::objects::{history_source, stack_restore};
 
 use super::agents::failed;
@@ -223,4 +224,66 @@ fn old_copy_on_another_node_stays_and_does_not_keep_a_removed_volume_away() {
 
     assert_eq!((rig.nodes_of(db), rig.writes(rig.nodes[0], "pg")[0]), (vec![0], 1000));
     assert_eq!(rig.disks[&rig.nodes[2]]["pg"], old);
+}
+
+#[test]
+fn host_that_dies_just_after_a_restore_is_recovered_from_the_history_on_its_standby() {
+    let (mut rig, _) = Rig::with_standby();
+    rig.label("pg", HISTORY_LABEL, "1h").unwrap();
+    rig.finish();
+    let standby = rig.standby().node;
+    let now = |rig: &Rig| rig.status("pg").volume.meta.wall_time(rig.world.now);
+    let [good, bad] = [20, 10].map(|age| {
+        let time = Timestamp(now(&rig).0 - age);
+        let saved = VolumeSnapshot { id: age.to_string(), time, ..VolumeSnapshot::default() };
+        SavedState {
+            stack: rig.status("pg").volume.stack.clone(),
+            kind: StateKind::History(SnapshotReason::Periodic),
+            node: Some(standby),
+            generation: Some((rig.id("pg"), rig.status("pg").volume.generation)),
+            backup: None,
+            ..SavedState::of_backup("pg", saved)
+        }
+    });
+    let source = RestoreSource { taken_at: Some(good.until), ..history_source("pg") };
+    rig.start(Restore, "pg", None, |it| it.source = Some(source)).unwrap();
+    rig.work();
+    rig.run();
+    rig.wait(SECOND);
+    assert_eq!(rig.activity("pg").standby, None);
+
+    rig.world.down(rig.nodes[0]);
+
+    assert_has(&rig.problem("pg"), "`swarm volume restore --at now --node ");
+    assert_has(&format!("{:?}", rig.world.problems()), "volume restore --force --at now --node ");
+    let refusal = rig.start(Failover, "pg", None, |it| it.force = true).unwrap_err();
+    assert_has(&refusal, "from the history on ");
+    let request = ChoiceRequest {
+        subject: Subject::Volume("pg".to_owned()),
+        target: Target::At(now(&rig).after(SECOND)),
+        node: Some(standby),
+        states: vec![good.clone(), bad],
+        gaps: Vec::new(),
+    };
+    assert_eq!(choose_states(&rig.world.view(), &request, &|_| true).unwrap().states, [good]);
+}
+
+#[test]
+fn choice_names_no_volume_that_the_caller_may_not_read() {
+    let (rig, _) = shop();
+    let time = Timestamp(i64::MAX);
+    let saved = VolumeSnapshot { time, stack: "shop".to_owned(), ..VolumeSnapshot::default() };
+    let request = ChoiceRequest {
+        subject: Subject::Stack("shop".to_owned()),
+        target: Target::At(time),
+        node: None,
+        states: vec![SavedState::of_backup("pg", saved)],
+        gaps: Vec::new(),
+    };
+
+    for (may_read, expected) in [(true, vec!["files"]), (false, Vec::new())] {
+        let choice = choose_states(&rig.world.view(), &request, &|_| may_read).unwrap();
+
+        assert_eq!(Vec::from_iter(choice.unchanged.iter().map(|it| it.volume.as_str())), expected);
+    }
 }

@@ -176,9 +176,9 @@ fields! {
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
     BackupRecord { snapshot, taken_at, is_partial }
     StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead }
-    OldCopy { generation, name, left_at, reason, lost_writes, replaced_by, cause, revision }
+    OldCopy { generation, name, left_at, reason, lost_writes, replaced_by, cause, revision, rewound_to }
     Restore { source, owner, old_copy, needs_pool, stack }
-    RestoreSource { volume, kind, id, node }
+    RestoreSource { volume, kind, id, node, taken_at }
     StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
     StackRevision { deployment, number }
     SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished, joins_history }

@@ -100,7 +100,7 @@ impl ForkArgs {
         } else if plan.dry_run {
             // A dry run takes no snapshot. The newest ones cover the same volumes.
             let timeline = client.timeline(&subject, Backups::Skip).await?;
-            let mut choice = timeline.choose(&Target::At(now), None)?;
+            let mut choice = client.choose_among(&timeline, &Target::At(now), None).await?;
             for it in choice.unchanged.iter_mut().filter(|it| it.reason == UnchangedReason::Missing)
             {
                 if timeline.volumes.get(&it.volume).is_some_and(|volume| !volume.has_history) {

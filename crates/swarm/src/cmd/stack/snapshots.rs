@@ -31,7 +31,7 @@ pub(crate) async fn run(args: Snapshots, client: &Client, out: &mut Printer) -> 
     let backups = if args.no_backups { Backups::Skip } else { Backups::Read };
     let found = out.during("reading the snapshots", client.timeline(&subject, backups)).await?;
     timeline::report_gaps(&found, out)?;
-    for name in found.outside_volumes() {
+    for name in &found.outside_volumes {
         out.warn(format_args!(
             "volume {name} doesn't belong to this stack: see `swarm volume snapshots {name}`"
         ));

@@ -1,7 +1,7 @@
 //! `swarm volume expire VOLUME ID|ORIGIN`: deletes a snapshot of any kind, or the backups of an origin.
 
 use anyhow::{Context, ensure};
-use swarm_client::timeline::{Backups, RestoreError, SavedState, Subject, Timeline};
+use swarm_client::timeline::{Backups, IdError, SavedState, Subject, Timeline};
 use swarm_client::{Client, Missing, VolumeOperation};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume};
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &Expire, client: &Client, out: &mut Printer) -> an
             let only = args.node.as_ref().map(|_| node);
             return delete_on_nodes(&timeline, state, only, client, out).await;
         }
-        Err(RestoreError::NoSuchId { .. }) => {}
+        Err(IdError::Unknown { .. }) => {}
         Err(error) => return Err(error.into()),
     }
     let mut snapshot = args.snapshots.clone();

@@ -1,4 +1,4 @@
-//! `swarm volume snapshots VOLUME`, `swarm volume restore [--at TIME | --snapshot ID] [--as NAME] VOLUME`
+//! `swarm volume snapshots VOLUME`, `swarm volume restore [--at TIME | --snapshot ID] [--as NAME] [--dry-run] VOLUME`
 //!
 //! Both work for a volume that the cluster does not know, because its history and its repository outlive it.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use swarm_client::timeline::{
-    Backups, RestoreError, SavedState, Subject, Target, Timeline, set_aside_period, set_aside_text,
+    Backups, IdError, SavedState, Subject, Target, Timeline, set_aside_period, set_aside_text,
     space_warnings,
 };
 use swarm_client::{Client, ClusterVolume, VolumeOperation};
@@ -54,7 +54,7 @@ Volumes that a task mounts together are restored together, from one moment.
 
 Examples:
   swarm volume restore pg
-  swarm volume restore --at '10 minutes ago' pg
+  swarm volume restore --at '10 minutes ago' --dry-run pg
   swarm volume restore --node w2 --force pg
   swarm volume restore --snapshot 4f1c09ab --as pg-copy pg"
 )]
@@ -77,6 +77,9 @@ pub(crate) struct Restore {
     /// Continue although a task on a node that is down may still write to the old copy
     #[arg(long, short)]
     force: bool,
+    /// Only print the plan
+    #[arg(long)]
+    dry_run: bool,
     /// Do not ask before replacing data; needed without a terminal
     #[arg(long, short)]
     yes: bool,
@@ -141,15 +144,24 @@ pub(super) async fn restore(
     let source = format!("{} ({age}), from {state}", moment::with_zone(state.from));
     if replaces_data {
         // A later restore would get another id.
-        let id = if prompt::can_confirm(args.yes) { plan.id.as_str() } else { "ID" };
+        let id =
+            if !args.dry_run && prompt::can_confirm(args.yes) { plan.id.as_str() } else { "ID" };
         let period = volumes.iter().filter_map(|it| set_aside_period(&cluster.nodes, it)).min();
         print_plan(&wanted, id, &volumes, &source, period, out)?;
         let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name()));
         out.warn_once(&space_warnings(&cluster.nodes, node, &names, short_id(id)));
+    } else if args.dry_run {
+        let copy = args.new_volume.as_ref().map(|it| format!(", as the new volume {it}"));
+        let names = if plan.volumes.is_empty() { name.clone() } else { plan.volumes.join(", ") };
+        let object = format!("volume {names} to {source}{}", copy.unwrap_or_default());
+        print_rows(name, &[("restores", object)], out)?;
     } else {
         out.note(format_args!("restoring volume {name} to {source}"));
     }
     out.warn_once(&plan.warnings);
+    if args.dry_run {
+        return Ok(());
+    }
     if replaces_data && !args.yes {
         prompt::confirm_restore(format_args!("volume {name}"), out)?;
     }
@@ -176,7 +188,11 @@ fn print_plan(
     }
     rows.push(("sets aside", set_aside_text(history_period)));
     rows.push(("to undo", undo_command(wanted, id)));
-    out.line(format_args!("Plan for volume {}:", wanted.volume))?;
+    print_rows(&wanted.volume, &rows, out)
+}
+
+fn print_rows(volume: &str, rows: &[(&str, String)], out: &mut Printer) -> io::Result<()> {
+    out.line(format_args!("Plan for volume {volume}:"))?;
     rows.iter().try_for_each(|(verb, object)| out.line(format_args!("  {verb:<12} {object}")))
 }
 
@@ -200,12 +216,12 @@ impl Restore {
             .await?
         } else {
             let local = client.timeline(&subject, Backups::Skip).await?;
-            if matches!(local.find(&self.snapshot), Err(RestoreError::NoSuchId { .. })) {
+            if matches!(local.find(&self.snapshot), Err(IdError::Unknown { .. })) {
                 return out
                     .during("reading the snapshots", self.backup(&local, cluster, client))
                     .await;
             }
-            local.choose(&Target::Id(self.snapshot.clone()), node)?
+            client.choose_among(&local, &Target::Id(self.snapshot.clone()), node).await?
         };
         choice.gaps.iter().for_each(|gap| out.warn(gap));
         out.warn_once(&choice.warnings);

@@ -143,6 +143,35 @@ fn purge_deletes_the_old_copies_on_all_nodes_and_no_other_volume() {
     });
 }
 
+#[test]
+#[ignore = "needs root"]
+fn host_that_dies_just_after_a_restore_returns_with_the_restored_data() {
+    let rig = Rig::new();
+    let [home, other] = rig.protect_database();
+    rig.set_label("swarm.volume.history=5m");
+    rig.save_row(home, "pg", "good");
+    let good = rig.history_has_row(other, "good");
+    rig.save_row(home, "pg", "mistake");
+    rig.history_has_row(other, "mistake");
+    // No round may bring the restored data to the standby node.
+    rig.dev(&format!("kill {other}"));
+    let restore = format!("volume restore --node {home} --snapshot {good} pg");
+    rig.shows(&format!("{restore} --dry-run"), "--snapshot ID pg");
+    rig.shows("exec db.1 cat /data/row", "mistake");
+    rig.run(&format!("{restore} --yes"));
+
+    rig.dev(&format!("kill --all {home}"));
+    rig.dev(&format!("start {other}"));
+
+    let doctor = until("doctor names the history", || match rig.swarm("doctor") {
+        ran if ran.advice("restore --force --at now").is_some() => Ok(ran),
+        ran => Err(ran.to_string()),
+    });
+    rig.shows("volume snapshots --no-backups pg", other);
+    rig.confirm(&doctor, "restore --force --at now");
+    rig.shows("exec db.1 cat /data/row", "good");
+}
+
 fn dropped_table_returns_and_the_restore_is_undone(rig: &Rig) {
     rig.await_snapshot("shop_data");
     let restore = format!("stack restore shop --at {}", Timestamp::now());

@@ -53,6 +53,7 @@ impl Moment {
 
 fn source(volume: &Volume, id: OperationId) -> RestoreSource {
     RestoreSource {
+        taken_at: None,
         volume: volume.name().to_owned(),
         kind: SourceKind::Local,
         id: id.to_string(),

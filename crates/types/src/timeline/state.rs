@@ -2,16 +2,39 @@
 
 use std::fmt;
 
-use swarm_types::history::{
-    HistorySnapshot, RestoreSource, SnapshotReason, SourceKind, StackRevision,
-};
-use swarm_types::text::short_id;
-use swarm_types::{Node, NodeId, Timestamp, VolumeId};
-
-use crate::{ClusterVolume, VolumeSnapshot};
+use crate::history::{HistorySnapshot, RestoreSource, SnapshotReason, SourceKind, StackRevision};
+use crate::text::short_id;
+use crate::{Node, NodeId, Timestamp, Volume, VolumeId};
 
 /// A shorter prefix could mean a backup and still match one of the many snapshots in the history.
-const MIN_PREFIX: usize = 6;
+pub const MIN_ID_PREFIX: usize = 6;
+
+/// A backup in the repository of a volume.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VolumeSnapshot {
+    /// restic's id.
+    pub id: String,
+    /// The point in time that it captures.
+    pub time: Timestamp,
+    /// It has no write that began after this time.
+    pub completed_at: Timestamp,
+    /// The stack that its volume had.
+    pub stack: String,
+    /// The release that the data belongs to; `None` if the stack had no recorded deployment.
+    pub revision: Option<StackRevision>,
+    /// The same for all volumes of a backup; empty if Swarm has not made the snapshot.
+    pub backup: String,
+    /// The only folder that was saved; empty for the whole volume.
+    pub path: String,
+    /// Size of the files on disk.
+    pub bytes: u64,
+    /// The same for snapshots that show the same data at different times.
+    pub origin: String,
+    /// The id under which its cluster owned the repository.
+    pub cluster: String,
+    /// The images of the tasks that mounted the volume.
+    pub images: Vec<String>,
+}
 
 /// What a [`SavedState`] is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +99,9 @@ pub struct SavedState {
 }
 
 impl SavedState {
-    pub(super) fn of_history(snapshot: HistorySnapshot, node: &Node) -> Self {
+    /// A snapshot in the pool of `node`.
+    #[must_use]
+    pub fn of_history(snapshot: HistorySnapshot, node: &Node) -> Self {
         Self {
             volume: snapshot.name,
             stack: snapshot.stack,
@@ -94,8 +119,8 @@ impl SavedState {
     }
 
     /// The former current copies of a volume that the node reports.
-    pub(super) fn of_old_copies(tracked: &ClusterVolume, node: &Node) -> Vec<Self> {
-        let volume = &tracked.volume;
+    #[must_use]
+    pub fn of_old_copies(volume: &Volume, node: &Node) -> Vec<Self> {
         let left = node.volumes.iter();
         let left = left.filter(|it| !volume.is_current_copy(node.id, &it.name, it.mark));
         left.filter_map(|copy| {
@@ -156,7 +181,7 @@ impl SavedState {
     /// Whether a user who types this means its id or its moment's.
     #[must_use]
     pub fn has_id(&self, prefix: &str) -> bool {
-        prefix.len() >= MIN_PREFIX
+        prefix.len() >= MIN_ID_PREFIX
             && (self.id.starts_with(prefix) || self.moment().starts_with(prefix))
     }
 
@@ -167,7 +192,13 @@ impl SavedState {
             StateKind::History(_) | StateKind::OldCopy => SourceKind::Local,
             StateKind::Backup => SourceKind::Backup,
         };
-        RestoreSource { volume: self.volume.clone(), kind, id: self.id.clone(), node: self.node }
+        RestoreSource {
+            volume: self.volume.clone(),
+            kind,
+            id: self.id.clone(),
+            node: self.node,
+            taken_at: Some(self.until),
+        }
     }
 }
 

@@ -22,7 +22,13 @@ impl Timeline {
     pub(super) fn listed_target(&self, target: &Target) -> Option<Target> {
         let Target::At(time) = *target else { return None };
         let listed = self.states.iter().filter(|it| it.is_whole() && is_listed_at(it, time));
+        let mut listed = Vec::from_iter(listed);
+        // A backup may begin in the same second as a snapshot, which is far quicker to restore.
+        if listed.iter().any(|it| it.kind != StateKind::Backup) {
+            listed.retain(|it| it.kind != StateKind::Backup);
+        }
         let (snapshots, others): (Vec<&SavedState>, Vec<&SavedState>) = listed
+            .into_iter()
             .partition(|it| matches!(it.kind, StateKind::History(Periodic | Release | Manual)));
         if let Some(state) = others.into_iter().max_by_key(|it| it.until) {
             return Some(Target::Id(state.moment().to_owned()));

@@ -10,22 +10,30 @@ use swarm_types::object::revision::RevisionKind;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::text::{human_duration, short_id};
 
-use super::{RestoreError, SavedState, StateKind, Timeline};
+use super::{ChoiceError, SavedState, StateKind, Timeline};
 
-/// A new migration in a host folder changes no spec, so nothing shows that such a service has repeated itself.
+/// A deployment that changed no spec.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Repeat {
+    /// It ran the same code again.
+    Certain,
+    /// It ran files from a host folder again, which may have a new migration.
+    FromHostFolder,
+}
+
 fn has_host_files(service: &Service) -> bool {
     let mut mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
     mounts.any(|it| it.kind == MountKind::Bind)
 }
 
 /// Whether the deployment left the service's spec alone, or only made its tasks run again.
-fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[Service]) -> bool {
+fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[&Service]) -> bool {
     match entry.action {
         DeployAction::Keep | DeployAction::Await => true,
         DeployAction::Create | DeployAction::Remove => false,
         DeployAction::Update => services
             .iter()
-            .filter(|it| it.spec.annotations.name == entry.name && !has_host_files(it))
+            .filter(|it| it.spec.annotations.name == entry.name)
             .flat_map(|it| &it.revisions)
             .any(|it| it.index == deployment.index && it.kind == RevisionKind::Restart),
     }
@@ -34,7 +42,7 @@ fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[Se
 impl Timeline {
     /// Fills in [`Self::repeats`]. `swarm up` runs migrations again, so it records a revision even for
     /// unchanged files.
-    pub(super) fn find_repeats(&mut self, services: &[Service]) {
+    pub(super) fn find_repeats(&mut self, services: &[&Service]) {
         for deployment in self.deployments.iter().filter(|it| !it.is_rollback) {
             // After a rollback, the same files bring the undone migration back.
             let follows_deploy = self
@@ -44,21 +52,26 @@ impl Timeline {
             if follows_deploy
                 && deployment.services.iter().all(|it| is_unchanged(it, deployment, services))
             {
-                self.repeats.insert(deployment.revision);
+                let mut rerun =
+                    deployment.services.iter().filter(|it| it.action == DeployAction::Update);
+                let reads_host = rerun.any(|entry| {
+                    services
+                        .iter()
+                        .any(|it| it.spec.annotations.name == entry.name && has_host_files(it))
+                });
+                let repeat = if reads_host { Repeat::FromHostFolder } else { Repeat::Certain };
+                self.repeats.insert(deployment.revision, repeat);
             }
         }
     }
 
     /// A state of the last restore point of that revision, or else of the one before the last release.
-    pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, RestoreError> {
-        let points = self.states.iter();
-        let points = points.filter(|it| it.kind == StateKind::History(SnapshotReason::Release));
-        let wanted = points.filter(|point| match revision {
-            Some(number) => self.deployment_of(point).is_some_and(|it| it.revision == number),
-            None => self.precedes_last_release(point),
-        });
-        let point = wanted.max_by_key(|it| it.until).or_else(|| self.shared_point(revision?));
-        let point = point.ok_or_else(|| RestoreError::NoRestorePoint {
+    pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, ChoiceError> {
+        let point = match revision {
+            Some(number) => self.point_of(number),
+            None => self.point_before_last_release()?,
+        };
+        let point = point.ok_or_else(|| ChoiceError::NoRestorePoint {
             subject: self.subject.clone(),
             which: match revision {
                 Some(number) => format!("of revision {number}"),
@@ -75,9 +88,64 @@ impl Timeline {
             && later.any(|it| it.kind == StateKind::History(SnapshotReason::Replaced))
         {
             let id = short_id(&point.id).to_owned();
-            return Err(RestoreError::RestoredSince { stack: point.stack.clone(), id });
+            return Err(ChoiceError::RestoredSince { stack: point.stack.clone(), id });
         }
         Ok(point)
+    }
+
+    fn points(&self) -> impl Iterator<Item = &SavedState> {
+        self.states.iter().filter(|it| it.kind == StateKind::History(SnapshotReason::Release))
+    }
+
+    fn point_of(&self, revision: u64) -> Option<&SavedState> {
+        let own = self
+            .points()
+            .filter(|point| self.deployment_of(point).is_some_and(|it| it.revision == revision));
+        own.max_by_key(|it| it.until).or_else(|| self.shared_point(revision))
+    }
+
+    fn point_before_last_release(&self) -> Result<Option<&SavedState>, ChoiceError> {
+        if let Some(last) = self.last_release() {
+            // The release may have failed before, and its first attempt has done the damage.
+            if let Some(good) = last.data_undo_revision
+                && good + 1 < last.revision
+                && let Some(point) = self.point_of(good)
+            {
+                return Ok(Some(point));
+            }
+            // Either guess could be wrong: one keeps the damage, the other sets good writes aside.
+            if last.state == DeploymentState::Completed
+                && self.repeats.get(&last.revision) == Some(&Repeat::FromHostFolder)
+            {
+                let stack = last.stack.clone();
+                return Err(ChoiceError::UnclearRelease { stack, revision: last.revision });
+            }
+        }
+        Ok(self.points().filter(|it| self.precedes_last_release(it)).max_by_key(|it| it.until))
+    }
+
+    fn last_release(&self) -> Option<&DeploymentView> {
+        self.deployments.iter().rfind(|it| !it.is_rollback && !self.is_repeat(it.revision))
+    }
+
+    fn is_repeat(&self, revision: u64) -> bool {
+        self.repeats.get(&revision) == Some(&Repeat::Certain)
+    }
+
+    /// Warns that the point is before several failed releases.
+    pub(super) fn failures_after(&self, point: &SavedState) -> Option<String> {
+        let good = self.deployment_of(point)?.revision;
+        let last = self.last_release()?;
+        if last.data_undo_revision != Some(good) || good + 1 >= last.revision {
+            return None;
+        }
+        Some(format!(
+            "revisions {} to {} have all failed, and are all undone; to undo only the last one, use \
+             --revision {}",
+            good + 1,
+            last.revision,
+            last.revision - 1
+        ))
     }
 
     /// The point before the release after `revision`, if that release was written while an earlier point was
@@ -102,8 +170,8 @@ impl Timeline {
             return self.deployments.is_empty() && point.revision.is_none();
         };
         let later = self.deployments.iter().filter(|it| it.revision > own.revision);
-        let mut later = later.filter(|it| !self.repeats.contains(&it.revision));
-        if self.repeats.contains(&(own.revision + 1)) && later.clone().all(|it| it.is_rollback) {
+        let mut later = later.filter(|it| !self.is_repeat(it.revision));
+        if self.is_repeat(own.revision + 1) && later.clone().all(|it| it.is_rollback) {
             return false;
         }
         later.all(|it| {
@@ -119,10 +187,11 @@ impl Timeline {
     /// Warns that the point is also before the last repeat, whose run of a migration may be the mistake.
     pub(super) fn repeat_after(&self, point: &SavedState) -> Option<String> {
         let own = self.deployment_of(point)?.revision;
-        let repeat = self.repeats.last().copied().filter(|it| *it > own + 1)?;
+        let repeat =
+            self.repeats.keys().copied().rfind(|it| self.is_repeat(*it) && *it > own + 1)?;
         Some(format!(
-            "revision {repeat} changed nothing, so the release before it is undone too; to undo \
-             only what revision {repeat} ran again, use --revision {}",
+            "revision {repeat} deployed the same files again, so the release that first brought them is \
+             undone too; to undo only what revision {repeat} ran again, use --revision {}",
             repeat - 1
         ))
     }

@@ -57,6 +57,14 @@ impl Timeline {
                      `swarm volume snapshots {name}` lists the old copy, which is newer"
                 ));
             }
+            let volume = self.volumes.get(name);
+            if let Some(rewind) = volume.and_then(|it| it.lineage.rewind_after(state, time)) {
+                warnings.push(format!(
+                    "a restore or failover took volume {name} back {} before that time, and no snapshot \
+                     since then is available: the snapshots that it abandoned are skipped",
+                    human_duration(time.since(rewind.at)).to_lowercase()
+                ));
+            }
             if state.kind == OldCopy
                 && self.volumes.get(name).is_some_and(|it| it.node != state.node)
             {
