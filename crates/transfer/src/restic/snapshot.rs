@@ -6,6 +6,7 @@ use serde::Deserialize;
 use swarm_types::Timestamp;
 use swarm_types::history::StackRevision;
 use swarm_types::object::volume_image::{ImageOrder, ImageRecord};
+use swarm_types::timeline::MIN_ID_PREFIX;
 
 use super::{DATA, Snapshot};
 use crate::Error;
@@ -156,8 +157,14 @@ pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s
             .ok_or_else(|| Error::no_snapshot("there is no backup", "check the name and address"));
     };
     let candidates = || snapshots.iter().filter(|_| !wanted.is_empty());
-    let of_backup = candidates().filter(|snapshot| snapshot.backup == wanted);
-    if let Some(snapshot) = of_backup.max_by_key(|snapshot| snapshot.time) {
+    // `swarm stack snapshots` prints the start of the id that all volumes of a backup share.
+    let of_backup = candidates().filter(|snapshot| {
+        snapshot.backup == wanted
+            || wanted.len() >= MIN_ID_PREFIX && snapshot.backup.starts_with(wanted)
+    });
+    if let Some(snapshot) = of_backup.clone().max_by_key(|snapshot| snapshot.time)
+        && of_backup.into_iter().all(|other| other.backup == snapshot.backup)
+    {
         return Ok(snapshot);
     }
     let mut matches = candidates().filter(|snapshot| snapshot.id.starts_with(wanted));
@@ -251,6 +258,15 @@ mod tests {
         let snapshot = parse_list(&list.to_string()).unwrap().remove(0);
 
         assert_eq!((snapshot.revision, snapshot.taken), (revision, Some(taken)));
+    }
+
+    #[test]
+    fn select_accepts_the_backup_id_that_a_stack_lists() {
+        let of = |backup: &str| Snapshot { backup: backup.into(), ..Snapshot::default() };
+        let snapshots = [of("k3f09xq2m1abcdef"), of("k3f09xzzzzzzzzzz")];
+
+        assert_eq!(select(&snapshots, Some("k3f09xq2m1ab")).unwrap(), &snapshots[0]);
+        assert!(select(&snapshots, Some("k3f09x")).is_err());
     }
 
     #[test]
