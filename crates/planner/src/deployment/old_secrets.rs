@@ -1,20 +1,23 @@
-//! Warns when a manual rollback or a restore brings a replaced secret back into use. It may have been replaced
+//! Warns when a rollback or a restore brings a replaced secret back into use. It may have been replaced
 //! because it was stolen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::ObjectId;
 use swarm_types::notice::Notice;
+use swarm_types::spec::service::ServiceSpec;
 
 use super::release::Release;
 
 /// One warning for each secret that returns: as an earlier version of its name, or under a name that no
-/// service of the stack uses any more.
-pub(super) fn warnings(release: &Release<'_>) -> Vec<Notice> {
+/// service of the stack uses any more. `specs` are those that the rollback writes.
+pub(super) fn warnings<'s>(
+    release: &Release<'_>,
+    specs: impl Iterator<Item = &'s ServiceSpec>,
+) -> Vec<Notice> {
     let view = release.view;
     let current = view.services_in(release.stack).filter_map(|it| it.spec.task.container());
     let in_use = BTreeSet::from_iter(current.flat_map(|it| &it.secrets).map(|it| it.id));
-    let specs = release.services.values().filter_map(|(entry, _)| entry.spec.as_ref());
     let mut returning = BTreeMap::new();
     for secret in specs.filter_map(|it| it.task.container()).flat_map(|it| &it.secrets) {
         if !in_use.contains(&secret.id) {

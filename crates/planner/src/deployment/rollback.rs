@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
-use swarm_types::notice::Notice;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
     RolloutState, VersionChange,
@@ -109,7 +109,10 @@ pub(super) fn draft_resolved<'v>(
                 Some(job) => leave(&mut release, job, earlier.spec.as_ref()),
                 None => earlier.spec.is_some().then(|| stays_removed(&name)),
             };
-            release.objects.warnings.extend(warning.filter(|_| !restores_data));
+            // A restore has its own warning for a job that the next deploy runs again.
+            if !restores_data || earlier.spec.is_none() {
+                release.objects.warnings.extend(warning);
+            }
             continue;
         }
         let mut spec = restored(&bound, &earlier, present)?;
@@ -159,7 +162,8 @@ pub(super) fn draft_resolved<'v>(
         release.record(entry, present);
     }
     link_successors(view, &mut release.changes);
-    let secret_warnings = old_secrets::warnings(&release);
+    let specs = release.services.values().filter_map(|(entry, _)| entry.spec.as_ref());
+    let secret_warnings = old_secrets::warnings(&release, specs);
     release.objects.warnings.extend(secret_warnings);
     let recorded = view.deployments_of(stack).find(|it| it.revision == revision);
     let provenance = recorded.map(|it| it.provenance.clone()).unwrap_or_default();
@@ -180,6 +184,8 @@ pub(super) fn after_failure(
     let bound = view.after(&release.objects.changes)?;
     let cause = stack_failed(deployment);
     let mut retained = Vec::new();
+    let mut written = Vec::new();
+    let mut notices = Vec::new();
     let entries = deployment.services.iter().zip(&mut status.services);
     for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
         let present = service_of(view, stack, &entry.name);
@@ -191,6 +197,9 @@ pub(super) fn after_failure(
             let slots = present.map(|service| ServiceSlots::of(view, service));
             if status.state != RolloutState::Healthy || slots.is_some_and(|it| it.serving() > 0) {
                 status.state = RolloutState::Cancelled;
+            }
+            if present.is_some() && entry.before.is_none() {
+                notices.push(stays_behind(&entry.name));
             }
         } else if present.is_some_and(|it| was_only_awaited(entry, it)) {
             status.state = RolloutState::Unchanged;
@@ -226,6 +235,7 @@ pub(super) fn after_failure(
                     && !it.is_paused()
             });
             if !follows {
+                written.extend(spec.clone());
                 release.changes.extend(write(view, spec, present, Some(&cause), ids, now));
             }
         }
@@ -237,8 +247,10 @@ pub(super) fn after_failure(
     if let Some(conflicts::Conflict { object, message }) = review.hazard {
         return Err(DeployError::Conflict { object, message });
     }
+    notices.extend(old_secrets::warnings(&release, written.iter()));
     if let Some(failure) = status.failures.last_mut() {
         failure.warnings = review.conflicts_as_warnings();
+        failure.warnings.extend(Notices::from_iter(notices).lines());
     }
     status.failures.extend(retained);
     Ok(release.plan(review).0)
@@ -401,10 +413,20 @@ fn leave(
         status.state = RolloutState::Cancelled;
         status.is_irreversible = slots.any_fresh(Task::may_have_started);
     }
-    earlier.is_none_or(|spec| !is_same_release(job, spec)).then(|| {
+    let Some(earlier) = earlier else { return Some(stays_behind(name)) };
+    (!is_same_release(job, earlier)).then(|| {
         Notice::about(name, |name| {
             format!("job {name} keeps its newer spec, because a rollback starts no job")
         })
+    })
+}
+
+fn stays_behind(job: &str) -> Notice {
+    Notice::about(job, |name| {
+        format!(
+            "job {name} is not part of the earlier revision, but stays listed and does not run again: \
+             remove it with `swarm service rm {name}` unless you deploy it again"
+        )
     })
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{OperationFault, OperationWarning, TaskFault};
+use swarm_types::fault::{CopyFault, OperationFault, OperationWarning, TaskFault};
 use swarm_types::history::StackRevision;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::revision::{Revision, RevisionKind};
@@ -109,14 +109,20 @@ pub(crate) fn plan_warnings(after: &Snapshot) -> Vec<String> {
     Notices::from_iter(notices).lines()
 }
 
-/// What went wrong with the restore point before the service's last release.
+/// Whether [`plan_warnings`] has already said this.
+fn is_in_plan(warning: &OperationWarning) -> bool {
+    let OperationWarning::NoRestorePoint { cause, .. } = warning else { return false };
+    matches!(**cause, OperationFault::Copy(CopyFault::NotPooled { .. }))
+}
+
+/// What went wrong with the restore point before the service's last release, and wasn't known in its plan.
 pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
     let points = at_risk(view, service).filter_map(|it| it.activity.release_point.as_ref());
     let own = points.filter(|point| {
         service.revisions.iter().any(|it| (point.first..=point.last).contains(&it.index))
     });
+    let warnings = own.filter_map(|it| it.warning.as_ref()).filter(|it| !is_in_plan(it));
     // Viewers get this text, and redaction doesn't search strings.
-    let warnings = own.filter_map(|it| it.warning.as_ref());
     let mut texts = Vec::from_iter(warnings.map(|it| it.to_fault().without_output().with_advice()));
     texts.sort();
     texts.dedup();

@@ -1,6 +1,7 @@
 //! Releases of a stack whose database has history.
 
 use swarm_planner::{JobReport, REVISION_HISTORY_LIMIT, image_needs, report_job};
+use swarm_types::advice::Loss;
 use swarm_types::fault::{JobFault, OperationWarning};
 use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
@@ -144,12 +145,49 @@ fn failed_release_offers_a_restore_point_that_is_not_of_one_instant() {
 }
 
 #[test]
-fn release_that_adds_the_label_warns_of_the_plain_volume() {
+fn release_that_adds_the_label_does_not_repeat_the_warning_of_its_plan() {
     let mut rig = deployed(&with_database(stack([service("web", "web:1")]), None));
 
     assert_eq!(rig.deploy(&web("web:2")), Completed);
 
-    assert!(warnings(&rig).contains("volume pg is not in the pool"), "{}", warnings(&rig));
+    assert_eq!(warnings(&rig), "");
+}
+
+#[test]
+fn advice_after_two_failed_releases_goes_before_the_first() {
+    let mode = MIGRATION_MODES[0];
+    let failing = |image| with_database(with_migration(mode, image, "app:2"), Some("24h"));
+    let mut rig = deployed(&migrating(mode, 1));
+    for image in ["crash:2", "crash:3"] {
+        assert_eq!(release(&mut rig, &failing(image)), RolledBack);
+
+        assert_eq!(rig.newest().data_undo_revision, Some(1), "{image}");
+    }
+    let problems = rig.world.problems();
+    let failure = problems.iter().find(|problem| problem.key == "stack/s/revision/3").unwrap();
+    let remedies = failure.advice.remedies();
+    let losses = Vec::from_iter(remedies.iter().map(|remedy| remedy.loss));
+    assert_eq!(losses, [Loss::Nothing, Loss::RecentWrites]);
+    assert!(remedies[1].action.contains("rollback --data --revision 1 s"), "{remedies:?}");
+
+    assert_eq!(release(&mut rig, &migrating(mode, 4)), Completed);
+    assert_eq!(release(&mut rig, &failing("crash:5")), RolledBack);
+
+    assert_eq!(rig.newest().data_undo_revision, Some(4));
+}
+
+#[test]
+fn automatic_rollback_names_the_secret_that_returns_and_the_job_that_stays() {
+    let warnings = |rig: &Rig| rig.newest().failures[0].warnings.concat();
+    let mut rig = deployed(&web("web:1"));
+    assert_eq!(release(&mut rig, &web("crash:2")), RolledBack);
+    assert!(warnings(&rig).contains("secret key is used again"), "{}", warnings(&rig));
+
+    let mut rig = Rig::with_disk();
+    rig.deploy(&stack([service("app", "app:1")]));
+    assert_eq!(rig.deploy(&with_migration(MIGRATION_MODES[0], "m:crash", "app:2")), RolledBack);
+    assert!(warnings(&rig).contains("`swarm service rm migrate`"), "{}", warnings(&rig));
+    assert!(!warnings(&rig).contains("secret"), "{}", warnings(&rig));
 }
 
 #[test]
