@@ -73,6 +73,11 @@ impl Declarer<'_> {
             }
             let is_adopted = is_claimed && self.may_adopt(view, volume, own_stack);
             let stack = if is_adopted { own_stack } else { volume.stack.as_str() };
+            // A stack that has lost the volume must not remove the new owner's labels, as when its files
+            // begin to call the volume external.
+            if !is_adopted && has_left(volume, own_stack) {
+                continue;
+            }
             let labels = match self.files {
                 _ if mounts.is_empty() => volume.declared.clone(),
                 Some(files) if files.name == stack => of_files(view, volume, files),
@@ -182,6 +187,11 @@ pub(super) fn kept_labels(
 /// Whether the mount declares its volume as the stack's own. The mount of an external volume has no labels.
 fn claims(mount: &TrackedMount, stack: &str) -> bool {
     mount.labels.get(NAMESPACE_LABEL).is_some_and(|it| it == stack)
+}
+
+/// Whether another stack has taken the volume from this one.
+fn has_left(volume: &Volume, stack: &str) -> bool {
+    !stack.is_empty() && volume.former_stacks.iter().any(|former| former == stack)
 }
 
 /// Whether the volume is named after the service, for an anonymous mount or a `VOLUME` of its image.

@@ -178,6 +178,20 @@ fn external_volume_a_deployer_and_a_rollback_adopt_nothing() {
 }
 
 #[test]
+fn former_stack_that_calls_the_volume_external_removes_no_label() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&owning("backup.schedule=@daily"));
+    let Volume { id, declared, .. } = pg(&rig);
+    let stack_name = "new".to_owned();
+    rig.world.change(Change::DeclareVolume { volume: id, stack: stack_name, labels: declared });
+
+    rig.submit(&stack([labeled_db("db:1", "")]), DeployOptions::default());
+
+    assert_eq!(pg(&rig).stack, "new");
+    assert_labels(&rig, "backup.schedule=@daily");
+}
+
+#[test]
 fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
     for has_backup in [false, true] {
         let mut rig = Rig::with_disk();
