@@ -23,8 +23,10 @@ use crate::view::volumes::ClusterVolumes;
 struct Claims {
     /// The stack declares them as its own.
     own: Vec<String>,
-    /// The stack calls them `external`.
+    /// The files call them `external`.
     external: Vec<String>,
+    /// The stack's services mount them without its label.
+    unlabeled: Vec<String>,
     /// Services outside the stack mount them. Only exact names count.
     foreign: Vec<String>,
 }
@@ -38,7 +40,7 @@ impl Claims {
             } else if is_declared_by(mount, stack) {
                 &mut self.own
             } else {
-                &mut self.external
+                &mut self.unlabeled
             };
             list.push(mount.source.clone());
         }
@@ -54,7 +56,8 @@ impl Claims {
         let volume = cluster.volume(name).map(|it| &it.volume);
         let is_anonymous = volume.is_some_and(|it| !it.anonymous_path.is_empty());
         // With `volumes_from`, a service mounts another one's anonymous volume by name.
-        if has(&self.external, name) && !is_anonymous {
+        let is_mounted_as_external = has(&self.unlabeled, name) && !is_anonymous;
+        if has(&self.external, name) || is_mounted_as_external {
             return Some("it is external");
         }
         if volume.is_some_and(|it| it.stack != stack) {
@@ -75,7 +78,8 @@ impl Claims {
 
     /// The volumes that the stack has or names, sorted. The managers don't track those with options.
     fn candidates<'c>(&self, cluster: &'c ClusterVolumes, stack: &str) -> BTreeSet<&'c str> {
-        let is_named = |name: &str| self.own.iter().chain(&self.external).any(|it| it == name);
+        let named = [&self.own, &self.external, &self.unlabeled];
+        let is_named = |name: &str| named.into_iter().flatten().any(|it| it == name);
         let tracked = cluster.volumes.iter().map(|it| &it.volume);
         let tracked = tracked.filter(|it| it.stack == stack || is_named(it.name()));
         let reported = cluster.nodes.iter().flat_map(|node| &node.volumes);
@@ -190,6 +194,9 @@ mod tests {
             ("shop", "", "/data", None),
             ("shop", "", "", Some("the stack doesn't declare it")),
             ("shop", "own external", "", Some("it is external")),
+            ("shop", "external", "/data", Some("it is external")),
+            ("shop", "own unlabeled", "", Some("it is external")),
+            ("shop", "unlabeled", "/data", None),
             ("shop", "own foreign", "", Some("a service outside this stack mounts it")),
             ("shop", "foreign", "/data", Some("a service outside this stack mounts it")),
             ("blog", "own", "", Some("it doesn't belong to this stack")),
@@ -199,8 +206,12 @@ mod tests {
             cluster.volumes[0].volume.stack = owner.to_owned();
             cluster.volumes[0].volume.anonymous_path = anonymous_path.to_owned();
             let list = |kind: &str| Vec::from_iter(claimed.contains(kind).then(|| "pg".to_owned()));
-            let claims =
-                Claims { own: list("own"), external: list("external"), foreign: list("foreign") };
+            let claims = Claims {
+                own: list("own"),
+                external: list("external"),
+                unlabeled: list("unlabeled"),
+                foreign: list("foreign"),
+            };
 
             assert!(claims.candidates(&cluster, "shop").contains("pg"));
             assert_eq!(
