@@ -156,6 +156,35 @@ fn volume_that_is_named_after_its_service_gets_its_copy() {
 }
 
 #[test]
+fn fork_adopts_no_volume_and_loses_none() {
+    let claiming = |stack: &str, volume: &str| {
+        edited(project(stack, "reader:1", &format!("{volume} ro")), |spec| {
+            let options = container(spec).mounts[0].volume.get_or_insert_default();
+            options.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
+        })
+    };
+    // A refusal adopts nothing either.
+    let adopts = |rig: &mut Rig, request: &StackSpec, name: &str| {
+        let id = rig.world.view().volume_by_name(name).expect("it is tracked").id;
+        let Ok(plan) = rig.plan(request, DeployOptions::default()) else { return false };
+        plan.changes.iter().any(|change| {
+            matches!(change, Change::DeclareVolume { volume, stack, .. }
+                if *volume == id && *stack == request.name)
+        })
+    };
+    let mut rig = running(&files("s"));
+    let claiming_fork = forking(&rig, claiming("f", "f_extra"));
+    rig.deploy(&project("t", "other:1", "f_extra"));
+
+    assert!(adopts(&mut rig, &claiming("g", "f_extra"), "f_extra"));
+    assert!(!adopts(&mut rig, &claiming_fork, "f_extra"));
+
+    let mut rig = running(&files("s"));
+    fork(&mut rig, files("f"));
+    assert!(!adopts(&mut rig, &claiming("g", "f_data"), "f_data"));
+}
+
+#[test]
 fn only_a_new_stack_becomes_a_fork() {
     let mut rig = running(&files("s"));
     let requests = ["s", "t", "f"].map(|name| forking(&rig, files(name)));
