@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use mkimage::{Config, Format, Layers};
 use netns_test::Cluster;
 use node_test::{Ran, until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -12,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 /// Ignores its stop signal.
 const WRITER: &str =
-    "while :; do echo $TASK >>/data/log; echo $TASK >>/shared/log; sleep 0.2; done";
+    "while :; do for it in extra data shared; do echo $TASK >>/$it/log; done; sleep 0.2; done";
 const LABELS: [&str; 3] =
     ["swarm.volume.standby=10s", "swarm.volume.auto-failover=5m", "swarm.volume.max-pause=20s"];
 
@@ -22,14 +23,21 @@ struct Rig {
 }
 
 impl Rig {
-    /// The volume gets its labels while the task runs.
+    /// The volume `pg` gets its labels while the task runs. The image's `VOLUME` gets an automatic volume,
+    /// which has no labels.
     fn new() -> Self {
-        let rig = Self { cluster: Cluster::of(3, 0), shared: tempfile::tempdir().unwrap() };
-        rig.cluster.load_image();
+        // Under Compose's rules, only a system folder doesn't tie the service to its node.
+        let shared = tempfile::tempdir_in("/dev/shm").unwrap();
+        let rig = Self { cluster: Cluster::of(3, 0), shared };
+        let config = Config { volumes: vec!["/extra".to_owned()], ..Config::default() };
+        let archive = tempfile::NamedTempFile::new().unwrap();
+        let image = testbed::busybox("db:1", &config, Layers::Plain);
+        image.write(Format::DockerArchive, archive.as_file()).unwrap();
+        rig.dev(&format!("image load {}", archive.path().display()));
         let line = format!(
-            "service create --name db --network host --stop-grace-period 1s \
+            "service create --name db --network host --stop-grace-period 1s --label swarm.volumes=compose \
              --env TASK={{{{.Node.Hostname}}}}.{{{{.Task.ID}}}} --mount source=pg,target=/data \
-             --mount type=bind,source={},target=/shared busybox:test sh -c",
+             --mount type=bind,source={},target=/shared db:1 sh -c",
             rig.shared.path().display()
         );
         let _ = rig.cluster.swarm("m1", &Vec::from_iter(line.split(' ').chain([WRITER]))).ok();
@@ -84,7 +92,7 @@ impl Rig {
         })
     }
 
-    /// Waits until another node writes, on a copy with the rows of the first writer.
+    /// Waits until another node writes, on copies of both volumes with the rows of the first writer.
     fn fails_over(&self, old: &str) {
         let lost_at = Instant::now();
         let known = self.writers().len();
@@ -95,8 +103,11 @@ impl Rig {
             new.ok_or_else(|| if is_late { self.doctor(other) } else { String::new() })
         });
         println!("{writer} writes {:.0?} after the loss of {old}", lost_at.elapsed());
-        let log = fs::read_to_string(self.cluster.volume_dir(&writer[..2]).join("pg/_data/log"));
-        assert!(log.unwrap().starts_with(&self.writers()[0]));
+        for volume in ["pg", "db.1.extra"] {
+            let path = self.cluster.volume_dir(&writer[..2]).join(volume).join("_data/log");
+            let log = fs::read_to_string(path).expect(volume);
+            assert!(log.starts_with(&self.writers()[0]), "{volume}: {log}");
+        }
     }
 
     fn daemon(&self, node: &str) -> Pid {
@@ -162,7 +173,11 @@ fn lease_holds_while_the_daemon_is_dead_or_hangs() {
 
     rig.protected();
     rig.assert_no_overlap();
-    assert_eq!(rig.doctor("m1").matches("are only in the old copy").count(), 2);
+    let doctor = rig.doctor("m1");
+    for volume in ["pg", "db.1.extra"] {
+        let left = format!("are only in the old copy {volume}");
+        assert_eq!(doctor.matches(&left).count(), 2, "{doctor}");
+    }
 }
 
 /// `SWARM_FAILOVER_ROUNDS` sets the number of rounds.
