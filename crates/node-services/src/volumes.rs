@@ -324,7 +324,10 @@ async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
     } else if !task.wanted() || task.status.state.is_terminal() {
         format!("; task {name} is stopping: try again in a moment")
     } else {
-        format!("; task {name} mounts it: run `swarm service rm {service}` first")
+        format!(
+            "; task {name} mounts it: first deploy {service} without that mount, or run `swarm service \
+             rm {service}`"
+        )
     })
 }
 

@@ -44,7 +44,8 @@ pub(crate) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
                     removal_command(view, node)
                 ),
                 None => format!(
-                    "migration {name} runs on {host}; to stop it, run `swarm service rm {name}`"
+                    "migration {name} runs on {host}; wait for its end, or if it hangs, run `swarm service \
+                     rm {name}` (may leave its data half migrated)"
                 ),
             });
         }

@@ -200,6 +200,7 @@ fn second_deploy_waits_for_a_running_migration_but_not_for_one_without_a_node() 
         let blocked = rig.plan(&next, DeployOptions::default()).unwrap().blocked_by.unwrap();
 
         assert!(blocked.starts_with("migration migrate runs on "), "{blocked}");
+        assert!(blocked.contains("; wait for its end, or "), "{blocked}");
         rig.world.report(rig.starts[0].0, TaskState::Complete);
         assert_eq!(rig.deploy(&next), Completed);
         assert_eq!(rig.started("m:"), ["m:1", "m:2-ends"], "{mode:?}");
