@@ -14,7 +14,7 @@ pub(crate) mod user_chain;
 use std::io;
 
 use swarm_types::defaults::{DATA_PATH_PORT, PEER_PORT};
-use swarm_types::fault::{HostFault, Remedy};
+use swarm_types::fault::HostFault;
 
 use crate::error::Lack;
 use crate::names::INGRESS_LINK;
@@ -36,7 +36,7 @@ pub(crate) fn closed(socket: &mut Socket, bridge: &str) -> io::Result<Vec<HostFa
     for (family, chain) in dropping(socket, Hook::Forward)? {
         if !is_iptables(family, &chain) && !nft::names_link(socket, family, &chain.table, bridge)? {
             let chain = name(family, &chain);
-            let remedy = Remedy(format!("open it: {}", commands(&chain, bridge)));
+            let remedy = format!("open it: {}", commands(&chain, bridge)).into();
             faults.push(HostFault::FirewallDrops { chain, remedy });
         }
     }

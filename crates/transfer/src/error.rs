@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
-use swarm_types::fault::{CopyFault, Output, Remedy};
+use swarm_types::fault::{CopyFault, Output};
 
 /// Why a copy failed. The source is unchanged in every case.
 ///
@@ -171,7 +171,7 @@ impl From<&Error> for CopyFault {
             Error::Invalid { subject, reason, advice } => Self::Invalid {
                 subject: (*subject).into(),
                 reason: reason.clone(),
-                remedy: Remedy(advice.clone()),
+                remedy: advice.as_str().into(),
             },
             Error::WrongPassword { address } => Self::WrongPassword { address: address.clone() },
             Error::Damaged { address, message } => {
@@ -185,7 +185,7 @@ impl From<&Error> for CopyFault {
             Error::NoOwner { address } => Self::NoOwner { address: address.clone() },
             Error::Locked { address } => Self::Locked { address: address.clone() },
             Error::NoSnapshot { reason, advice } => {
-                Self::NoSnapshot { reason: reason.clone(), remedy: Remedy(advice.clone()) }
+                Self::NoSnapshot { reason: reason.clone(), remedy: advice.as_str().into() }
             }
             &Error::IncompleteSnapshot { ref snapshot, files, expected } => {
                 Self::IncompleteSnapshot { snapshot: snapshot.clone(), files, expected }

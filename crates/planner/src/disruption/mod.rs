@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::disruption::BUDGET_EXCEEDED;
-use swarm_types::fault::{OperationFault, Remedy};
+use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{
     Change, ClusterTime, Expect, NodeId, Reason, Service, ServiceId, Task, TaskState, Volume,
@@ -70,7 +70,7 @@ impl OverBudget {
     /// [`Self::refusal`] as the fault of a volume operation.
     pub(crate) fn fault(&self, remedy: &str) -> OperationFault {
         let wait = if self.outlook == Outlook::Lasting { "" } else { "try again shortly, or " };
-        let remedy = Remedy(format!("{wait}to risk an outage of the service, {remedy}"));
+        let remedy = format!("{wait}to risk an outage of the service, {remedy}").into();
         OperationFault::OverBudget { budget: self.text.clone(), remedy }
     }
 

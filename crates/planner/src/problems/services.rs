@@ -52,7 +52,7 @@ pub(super) fn add_problems(
         match review.tasks(service) {
             Some(Verdict::Problem(mut problem)) => {
                 if let Some(advice) = folders::advice(view, service) {
-                    problem.advice = advice.into();
+                    problem.advice = advice;
                 }
                 all.push(problem);
             }

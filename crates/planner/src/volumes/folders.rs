@@ -7,7 +7,8 @@ use std::fmt;
 use std::path::Path;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{OperationFault, Remedy, TaskFault, Tie};
+use swarm_types::advice::{Advice, Loss, Remedy};
+use swarm_types::fault::{OperationFault, TaskFault, Tie};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
@@ -86,13 +87,13 @@ impl<'v> Home<'v> {
         self.node.is_some_and(|it| it.id == node)
     }
 
-    fn way_out(&self) -> String {
-        let goal = if self.mount.is_device {
-            "use another node's device"
-        } else {
-            "leave the data behind"
-        };
-        format!("to {goal}, run `swarm up --move-without-data {}=NODE`", self.service)
+    fn way_out(&self) -> Remedy {
+        let run = format!("run `swarm up --move-without-data {}=NODE`", self.service);
+        if self.mount.is_device {
+            return Remedy::harmless(format!("to use another node's device, {run}"));
+        }
+        let cost = format!("it starts without what {} holds on {}", self.mount.path, self.host);
+        Remedy::losing(Loss::VolumeData, format!("to leave the data behind, {run}"), cost)
     }
 
     /// Why the node takes no task of the service, and what to do.
@@ -116,7 +117,7 @@ impl<'v> Home<'v> {
                 _ => ("which is not connected", format!("start {host} again")),
             },
         };
-        let remedy = Remedy(format!("{remedy}, or, {}", self.way_out()));
+        let remedy = Advice::of([Remedy::harmless(remedy), self.way_out()]);
         Some(TaskFault::FolderNodeUnavailable { tie: self.tie(), reason: cause.to_owned(), remedy })
     }
 
@@ -146,12 +147,10 @@ impl<'v> Home<'v> {
             let host = &self.host;
             let remedy = match self.node {
                 Some(node) if node.takes_tasks() && view.is_down(other) => {
-                    format!(
-                        "see `swarm volume inspect {name}` for a copy to restore on {host}, or, "
-                    )
+                    format!("see `swarm volume inspect {name}` for a copy to restore on {host}")
                 }
                 Some(node) if node.takes_tasks() => {
-                    format!("run `swarm volume move {name} {host}`, or, ")
+                    format!("run `swarm volume move {name} {host}`")
                 }
                 _ => String::new(),
             };
@@ -159,7 +158,7 @@ impl<'v> Home<'v> {
             Some(TaskFault::FolderApart {
                 tie: self.tie(),
                 other,
-                remedy: Remedy(remedy + &self.way_out()),
+                remedy: Advice::of([Remedy::harmless(remedy), self.way_out()]),
             })
         })
     }
@@ -210,7 +209,7 @@ pub(super) fn narrow(
         VolumeRule::Pinned { node, tie: other, .. } if !home.is(node) => {
             let split = Mounter::of_template(template).and_then(|it| home.split(view, &it, slot));
             let apart =
-                TaskFault::FolderApart { tie: home.tie(), other, remedy: Remedy(home.way_out()) };
+                TaskFault::FolderApart { tie: home.tie(), other, remedy: home.way_out().into() };
             VolumeRule::Blocked(split.unwrap_or(apart))
         }
         VolumeRule::Among { volume, nodes } if !nodes.iter().any(|it| home.is(*it)) => {
@@ -347,10 +346,10 @@ pub(crate) fn check_move(
 }
 
 /// What to do about a tied service that has a problem; `None` if its folders are not the cause.
-pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<String> {
+pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<Advice> {
     let home = Home::of_spec(view, &service.spec)?;
     if let Some(fault) = home.fault(view) {
-        return Some(fault.to_fault().advice.to_string());
+        return Some(fault.to_fault().advice);
     }
     let tasks = view.tasks_of_service(&service.id);
     let last = tasks.filter(|it| it.status.fault.is_some() || it.has_run());
@@ -358,10 +357,17 @@ pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<String> {
     let Some(TaskFault::BindSourceMissing { path }) = &last.status.fault else { return None };
     let missing = HostFolder::all(last.spec()).find(|it| Path::new(&it.path) == Path::new(path))?;
     let Home { host, service, .. } = home;
-    Some(format!(
-        "{host} has replaced the node that had the mount {missing}: restore its files there and run `swarm \
-         up`, or start empty with `swarm up --move-without-data {service}={host}`"
-    ))
+    Some(Advice::of([
+        Remedy::harmless(format!(
+            "{host} has replaced the node that had the mount {missing}: restore its files there and run \
+             `swarm up`"
+        )),
+        Remedy::losing(
+            Loss::VolumeData,
+            format!("start empty with `swarm up --move-without-data {service}={host}`"),
+            format!("{service} runs without those files"),
+        ),
+    ]))
 }
 
 /// A sentence for each service that a mount or device ties to the node.

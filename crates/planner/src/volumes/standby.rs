@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{FailoverFault, ProtectionFault, Remedy};
+use swarm_types::fault::{FailoverFault, ProtectionFault};
 use swarm_types::object::volume_operation::{StandbyCopy, VolumeActivity};
 use swarm_types::spec::node::Availability;
 use swarm_types::volume_policy::VolumePolicy;
@@ -56,7 +56,7 @@ pub(crate) fn missing_second_node(
         Some(paused) => activation(view, paused),
         None => "add one with `swarm node add ssh://root@HOST`".to_owned(),
     };
-    Some(ProtectionFault::NoSecondNode { volume: name.to_owned(), remedy: Remedy(remedy) })
+    Some(ProtectionFault::NoSecondNode { volume: name.to_owned(), remedy: remedy.into() })
 }
 
 /// The time after `now` before which a new volume gets no first round; `None` if nothing delays it.

@@ -1,7 +1,7 @@
 //! Ranks and checks the nodes that could receive a group of volumes.
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{OperationFault, Remedy};
+use swarm_types::fault::OperationFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::{Node, NodeId, Volume};
 
@@ -64,7 +64,7 @@ pub(super) fn check_host(
     if !node.takes_tasks() {
         return Err(OperationFault::TargetInactive {
             node: host(),
-            remedy: Remedy(activation(view, node)),
+            remedy: activation(view, node).into(),
         });
     }
     check_move(view, &group.services, id)?;
@@ -83,5 +83,5 @@ pub(super) fn ready(view: &Snapshot, id: NodeId) -> Option<&Node> {
 }
 
 pub(super) fn not_ready(view: &Snapshot, id: NodeId, advice: &str) -> OperationFault {
-    OperationFault::NodeNotReady { node: node_name(view, id), remedy: Remedy(advice.to_owned()) }
+    OperationFault::NodeNotReady { node: node_name(view, id), remedy: advice.into() }
 }

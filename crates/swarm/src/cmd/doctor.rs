@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
 use swarm_template::{UNSET, structure};
+use swarm_types::advice::Advice;
 use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::problem::{Incident, Problem, Severity};
 
@@ -73,9 +74,10 @@ impl Entry {
             "Kind": "check",
             "Nodes": nodes,
             "Problem": problem,
-            "Fix": fix,
+            "Fix": fix.as_str(),
+            "Remedies": incidents::remedy_objects(fix),
             // One template prints both problems and findings.
-            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Fault": null, "Remedies": [], "Effects": [] },
+            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Fault": null, "Effects": [] },
         });
         let lines = incidents::entry(severity, &format!("{}: {problem}", named(nodes)), fix);
         Self { severity, lines, object }
@@ -182,7 +184,7 @@ struct Finding {
     nodes: Vec<String>,
     problem: String,
     /// What to do about it.
-    fix: String,
+    fix: Advice,
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use swarm_types::problem::{Incident, Severity};
 /// Maximum number of effects without advice that are listed.
 const MAX_EFFECTS: usize = 20;
 
-/// A line with the severity and the text, and one with the fix if there is one.
-pub(crate) fn entry(severity: Severity, text: &str, fix: &str) -> Vec<String> {
+/// A line with the severity and the text, and one for each remedy.
+pub(crate) fn entry(severity: Severity, text: &str, advice: &Advice) -> Vec<String> {
     let mut lines = vec![format!("{:<8} {text}", severity.as_str())];
-    lines.extend((!fix.is_empty()).then(|| format!("         fix: {fix}")));
+    lines.extend(remedies(advice, 9));
     lines
 }
 
@@ -25,8 +25,7 @@ fn remedies(advice: &Advice, indent: usize) -> Vec<String> {
 
 /// The [`entry`] of the root cause, and a line for each effect.
 pub(crate) fn lines(incident: &Incident<'_>) -> Vec<String> {
-    let mut lines = entry(incident.severity(), &incident.root.text, "");
-    lines.extend(remedies(&incident.root.advice, 9));
+    let mut lines = entry(incident.severity(), &incident.root.text, &incident.root.advice);
     let mut omitted = 0;
     for (index, effect) in incident.effects.iter().enumerate() {
         if index >= MAX_EFFECTS && effect.advice.is_empty() {

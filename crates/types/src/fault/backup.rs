@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::copy::SET_REPOSITORY;
 use super::table::faults;
 use super::words::{in_words, unless_advised};
-use super::{CopyFault, FailoverFault, OperationFault, OperationWarning, Remedy};
+use super::{CopyFault, FailoverFault, OperationFault, OperationWarning};
+use crate::advice::Advice;
 use crate::volume_policy::{BACKUP_PATH_LABEL, HISTORY_LABEL};
 
 faults! {
@@ -69,7 +70,7 @@ faults! {
             },
             format!("free disk space on {node}, or lower {HISTORY_LABEL}");
         /// The volume asks for a standby copy, but the cluster has a single host.
-        NoSecondNode "standby_without_second_node" { volume: String, remedy: Remedy }
+        NoSecondNode "standby_without_second_node" { volume: String, remedy: Advice }
             => format!("volume {volume} gets no standby copy until a second node takes tasks");
         /// The volume is a plain directory, and its group gets no standby round before its conversion.
         AwaitsConversion "standby_awaits_conversion" { volume: String }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::table::faults;
-use super::{Fault, Output, Remedy};
-use crate::advice::{self, Advice, Loss};
+use super::{Fault, Output};
+use crate::advice::{Advice, Loss, Remedy};
 use crate::text::format_duration;
 use crate::volume_policy::{BACKUP_PATH_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL};
 
@@ -20,7 +20,7 @@ const GIVE_UP_POOL: &str = "to get a new pool instead, fail its volumes over or 
 
 /// The `gentler` action, and then one with a loss.
 fn or_else(gentler: &str, loss: Loss, action: &str, cost: &str) -> Advice {
-    Advice::of([advice::Remedy::harmless(gentler), advice::Remedy::losing(loss, action, cost)])
+    Advice::of([Remedy::harmless(gentler), Remedy::losing(loss, action, cost)])
 }
 
 /// For a repository that another cluster may still save to.
@@ -128,7 +128,7 @@ faults! {
         TrustedAttribute "trusted_attribute" { path: String, name: String }
             => format!("cannot copy extended attribute {name} of {path:?}: trusted.* is not supported");
         /// The repository address, the backup secret, a backup path or an archive is malformed.
-        Invalid "copy_input_invalid" { subject: String, reason: String, remedy: Remedy }
+        Invalid "copy_input_invalid" { subject: String, reason: String, remedy: Advice }
             => format!("invalid {subject}: {reason}");
         /// The connection to the receiving node failed.
         PeerUnreachable "receiver_unreachable" { address: String, output: Output }
@@ -173,8 +173,8 @@ faults! {
             => "backups of the cluster are paused: nodes have not connected since --force-new-cluster, \
                 and may still save backups",
             Advice::of([
-                advice::Remedy::losing(Loss::Protection, "remove them", "they must join again as new nodes"),
-                advice::Remedy::losing(
+                Remedy::losing(Loss::Protection, "remove them", "they must join again as new nodes"),
+                Remedy::losing(
                     Loss::Protection,
                     "run `swarm update --take-over`",
                     "those nodes then save no backups",
@@ -215,7 +215,7 @@ faults! {
             => format!("backup repository {address} is locked by another cluster or program"),
             "wait for its end; the lock of a dead program expires after 30 minutes";
         /// No snapshot matches the request, or several do.
-        NoSnapshot "snapshot_not_selected" { reason: String, remedy: Remedy }
+        NoSnapshot "snapshot_not_selected" { reason: String, remedy: Advice }
             => format!("cannot select a snapshot: {reason}");
         /// The snapshot is what a failed backup left behind, and lacks files.
         IncompleteSnapshot "snapshot_incomplete" { snapshot: String, files: u64, expected: u64 }
@@ -223,7 +223,7 @@ faults! {
                 "invalid snapshot: {snapshot:.12} has only {files} of {expected} files, because its backup \
                  failed"
             ),
-            advice::Remedy::losing(
+            Remedy::losing(
                 Loss::RecentWrites,
                 "choose an older one with `swarm volume restore --snapshot ID VOLUME`",
                 "loses the writes since that backup",

@@ -31,21 +31,7 @@ impl Detail for Output {
     }
 }
 
-/// The one harmless action for a fault, if that depends on more than its fields. A fault with several
-/// remedies, or with a destructive one, has a field of the type [`Advice`] instead.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Remedy(pub String);
-
-impl Detail for Remedy {
-    fn write(&self, _: &str, fault: &mut Fault) {
-        fault.advice = self.0.as_str().into();
-    }
-
-    fn read(_: &str, fault: &Fault) -> Option<Self> {
-        Some(Self(fault.advice.to_string()))
-    }
-}
-
+/// For a fault whose remedies depend on more than its other fields.
 impl Detail for Advice {
     fn write(&self, _: &str, fault: &mut Fault) {
         fault.advice.clone_from(self);

@@ -27,12 +27,12 @@ mod words;
 use std::collections::BTreeMap;
 use std::{fmt, iter};
 
-use crate::advice::{self, Advice};
+use crate::advice::{Advice, Remedy};
 
 pub use access::{AccessFault, Denial};
 pub use backup::{ClusterBackupFault, ProtectionFault};
 pub use copy::CopyFault;
-pub use detail::{Detail, Output, Remedy};
+pub use detail::{Detail, Output};
 pub use failover::FailoverFault;
 pub use node::{HostFault, NodeFault};
 pub use operation::{JobFault, OperationFault, OperationWarning};
@@ -153,7 +153,7 @@ impl Fault {
                 text: limit(&fault.text),
                 details: details.map(|(name, value)| (limit(name), limit(value))).collect(),
                 advice: Advice::of(remedies.map(|remedy| {
-                    advice::Remedy::losing(remedy.loss, limit(&remedy.action), limit(&remedy.cost))
+                    Remedy::losing(remedy.loss, limit(&remedy.action), limit(&remedy.cost))
                 })),
                 output: limit(&fault.output),
                 cause: None,

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::Output;
 use super::table::faults;
 use super::words::listed;
-use super::{Output, Remedy};
+use crate::advice::Advice;
 
 faults! {
     /// Why a node is down, is stopping, or isn't selected by its host name.
@@ -89,7 +90,7 @@ faults! {
             => format!("another program uses port {port}/udp: this host receives no encrypted packets"),
             format!("stop the program that `ss -ulpn sport = {port}` shows");
         /// A firewall chain of the host drops forwarded packets.
-        FirewallDrops "firewall_drops_tasks" { chain: String, remedy: Remedy }
+        FirewallDrops "firewall_drops_tasks" { chain: String, remedy: Advice }
             => format!("firewall chain {chain} drops what tasks send and receive");
         /// Legacy iptables has rules in `DOCKER-USER`, but packets to published ports bypass that chain.
         UserChainBypassed "docker_user_bypassed" { program: String }

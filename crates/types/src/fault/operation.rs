@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::table::faults;
 use super::words::in_words;
-use super::{CopyFault, FailoverFault, Output, Remedy, TaskFault, VolumeFault};
-use crate::advice::{self, Advice, Loss};
+use super::{CopyFault, FailoverFault, Output, TaskFault, VolumeFault};
+use crate::advice::{Advice, Loss, Remedy};
 use crate::disruption::BUDGET_EXCEEDED;
 use crate::volume_policy::{BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, MAX_PAUSE_LABEL};
 
@@ -19,7 +19,7 @@ faults! {
         /// A node that takes part in the operation is down.
         NodeDown "operation_node_down" { node: String } => format!("node {node} is down");
         /// A node that the operation needs is not connected.
-        NodeNotReady "operation_node_not_ready" { node: String, remedy: Remedy }
+        NodeNotReady "operation_node_not_ready" { node: String, remedy: Advice }
             => format!("node {node} is not ready");
         /// The node that has the volumes is not connected.
         SourceNotReady "source_not_ready" { volumes: Vec<String>, node: String }
@@ -76,7 +76,7 @@ faults! {
         TargetStopping "target_stopping" { node: String }
             => format!("node {node} takes no tasks: its host shuts down"), "choose another node";
         /// The target node is drained or paused.
-        TargetInactive "target_inactive" { node: String, remedy: Remedy }
+        TargetInactive "target_inactive" { node: String, remedy: Advice }
             => format!("node {node} takes no tasks");
         /// The target node doesn't listen for other nodes.
         TargetWithoutPort "target_without_port" { node: String }
@@ -89,10 +89,14 @@ faults! {
         ServiceTied "service_tied_to_host"
             { service: String, mount: String, home: String, node: String }
             => format!("the mount {mount} ties service {service} to {home}, so it cannot run on {node}"),
-            format!(
-                "replace the mount by a named volume, or, to leave its data behind, run `swarm up --detach \
-                 --move-without-data {service}={node}`"
-            );
+            Advice::of([
+                Remedy::harmless("replace the mount by a named volume, and import its files"),
+                Remedy::losing(
+                    Loss::VolumeData,
+                    format!("run `swarm up --detach --move-without-data {service}={node}`"),
+                    format!("leaves its data behind on {home}"),
+                ),
+            ]);
         /// A service that mounts the volume also uses a device of the host `home`, so it cannot follow.
         DeviceTied "service_tied_to_device"
             { service: String, device: String, home: String, node: String }
@@ -101,9 +105,16 @@ faults! {
         /// A task on an unreachable node has no lease, so nothing proves that it has stopped writing.
         WriterUnfenced "writer_unfenced" { service: String, node: String }
             => format!("service {service} may still write to the old copy on {node}, which does not answer"),
-            "make sure that the host is off, then add --force";
+            Advice::of([
+                Remedy::harmless(format!("if {node} can return, start it, and try again")),
+                Remedy::losing(
+                    Loss::RecentWrites,
+                    "make sure that the host is off, then add --force",
+                    format!("gives up the writes that only {node} has"),
+                ),
+            ]);
         /// Stopping the volume's tasks would leave too few members of their service available.
-        OverBudget "operation_over_budget" { budget: String, remedy: Remedy }
+        OverBudget "operation_over_budget" { budget: String, remedy: Advice }
             => format!("{BUDGET_EXCEEDED}: {budget}");
         /// A task that mounts the volume didn't stop in time.
         StopTimedOut "writer_not_stopped" { task: String, limit: Duration }
@@ -128,17 +139,24 @@ faults! {
         /// The standby copies of the group don't show one point in time.
         StandbyUnusable "standby_unusable" { node: String, cause: Box<FailoverFault> }
             => "cannot use the standby copy",
-            format!(
-                "`swarm volume ls --node {node}` lists the copies there, and `swarm volume adopt --copy \
-                 COPY VOLUME {node}` uses one"
-            );
+            Advice::of([
+                Remedy::harmless("if the volume's node can return, start it"),
+                Remedy::losing(
+                    Loss::RecentWrites,
+                    format!(
+                        "`swarm volume ls --node {node}` lists the copies there, and `swarm volume adopt \
+                         --copy COPY VOLUME {node}` uses one"
+                    ),
+                    "gives up later writes, and the volumes may be from different times",
+                ),
+            ]);
         /// A failover ran as a move to keep all writes, and the move failed. The standby copy is still usable.
         FailoverMoveFailed "failover_move_failed"
             { volume: String, node: String, cause: Box<OperationFault> }
             => format!("cannot get the newest writes from {node}"),
             Advice::of([
-                advice::Remedy::harmless("fix the cause, and repeat the failover"),
-                advice::Remedy::losing(
+                Remedy::harmless("fix the cause, and repeat the failover"),
+                Remedy::losing(
                     Loss::RecentWrites,
                     format!("make sure that {node} is off, and run `swarm volume failover --force {volume}`"),
                     "gives up the newest writes",

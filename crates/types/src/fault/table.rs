@@ -120,7 +120,8 @@ pub(super) use faults;
 mod tests {
     use std::time::Duration;
 
-    use crate::fault::{CopyFault, FailoverFault, Fault, OperationFault, Output, Remedy};
+    use crate::advice::Loss;
+    use crate::fault::{CopyFault, FailoverFault, Fault, OperationFault, Output};
 
     faults! {
         /// An example.
@@ -152,13 +153,28 @@ mod tests {
 
     #[test]
     fn included_fault_keeps_its_own_code_and_remedy() {
-        let remedy = Remedy("give more digits".to_owned());
+        let remedy = "give more digits".into();
         let inner = CopyFault::NoSnapshot { reason: "several match".to_owned(), remedy };
         let outer = FailoverFault::from(OperationFault::from(inner.clone()));
 
         assert_eq!(outer.to_fault(), inner.to_fault());
         assert_eq!(outer.to_fault().advice, "give more digits");
         assert_eq!(FailoverFault::from(inner.to_fault()), outer);
+    }
+
+    #[test]
+    fn faults_of_a_lost_host_lead_with_its_return() {
+        let node = || "w1".to_owned();
+        let cause = Box::new(FailoverFault::from(OperationFault::NodeDown { node: node() }));
+        for fault in [
+            OperationFault::WriterUnfenced { service: "db".to_owned(), node: node() },
+            OperationFault::StandbyUnusable { node: node(), cause },
+        ] {
+            let advice = fault.to_fault().advice;
+
+            let losses = Vec::from_iter(advice.remedies().iter().map(|remedy| remedy.loss));
+            assert_eq!(losses, [Loss::Nothing, Loss::RecentWrites], "{advice}");
+        }
     }
 
     #[test]

@@ -5,7 +5,8 @@
 mod wording;
 
 use super::table::faults;
-use super::{AccessFault, CopyFault, Fault, Output, Refusals, Remedy, Tie};
+use super::{AccessFault, CopyFault, Fault, Output, Refusals, Tie};
+use crate::advice::Advice;
 use crate::defaults::PEER_PORT;
 use crate::image::distinctive;
 use crate::object::task::Interruption;
@@ -222,10 +223,10 @@ faults! {
             wording::gathering_advice(first, second, absent.as_deref());
         /// A host folder ties the service to a node that is down, drained, paused, removed, or excluded by
         /// its constraints.
-        FolderNodeUnavailable "folder_node_unavailable" { tie: Box<Tie>, reason: String, remedy: Remedy }
+        FolderNodeUnavailable "folder_node_unavailable" { tie: Box<Tie>, reason: String, remedy: Advice }
             => format!("{tie}, {reason}");
         /// A host folder ties the service to one node, and other data of the task is on another node.
-        FolderApart "folder_apart" { tie: Box<Tie>, other: Box<Tie>, remedy: Remedy }
+        FolderApart "folder_apart" { tie: Box<Tie>, other: Box<Tie>, remedy: Advice }
             => format!("{tie}, but {other}");
         /// A host folder ties the service to a node that lacks a volume that was created with options.
         FolderWithoutVolume "folder_without_volume" { tie: Box<Tie>, volume: String }

@@ -71,4 +71,5 @@ fn restored_cluster_does_not_advise_to_start_the_lost_host() {
 
     let expected = format!("{TIE}, which has not connected since the restore; join a host");
     assert_has(&rig.reason(db), &expected);
+    assert_has(&rig.reason(db), "db=NODE` (it starts without what /srv/init holds on n0)");
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_client::{Managers, NodeCheck};
 use swarm_types::Node;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::defaults::{ENCRYPTED_DATA_PATH_PORT, ESP_PORT};
 use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::object::node::NodeState;
@@ -54,9 +55,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::from_iter(lost_majority(facts));
     let clock = common_clock(facts);
     for node in &facts.nodes {
-        let mut add = |is_fault, problem: String, fix: &str| {
+        let mut add = |is_fault, problem: String, fix: Advice| {
             let nodes = vec![node.name.clone()];
-            let fix = fix.to_owned();
             found.push(Finding { is_fault, nodes, problem, fix });
         };
         if let Some(check) = answer(node, facts, &mut add) {
@@ -64,7 +64,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             silent_managers(check, facts, &mut add);
         }
         for container in &facts.crashing {
-            add(true, container.text(), &container.advice());
+            add(true, container.text(), container.advice().into());
         }
     }
     found.extend(between(facts));
@@ -98,7 +98,7 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
     merged
 }
 
-type Add<'a> = &'a mut dyn FnMut(bool, String, &str);
+type Add<'a> = &'a mut dyn FnMut(bool, String, Advice);
 
 /// Adds what a node found itself.
 fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
@@ -106,17 +106,17 @@ fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
     // The node reports some of its findings all the time.
     let is_known = |what: &str| warnings.iter().any(|warning| warning.to_string() == what);
     for finding in check.found.findings.iter().filter(|finding| !is_known(&finding.what)) {
-        add(true, finding.what.clone(), &finding.fix);
+        add(true, finding.what.clone(), finding.fix.as_str().into());
     }
     for finding in &check.found.warnings {
-        add(false, finding.what.clone(), &finding.fix);
+        add(false, finding.what.clone(), finding.fix.as_str().into());
     }
     let ahead = check.clock_ahead_ms.saturating_sub(clock);
     if ahead.unsigned_abs() > CLOCK_MS {
         let side = if ahead > 0 { "ahead of" } else { "behind" };
         let off = format_duration(Duration::from_secs(ahead.unsigned_abs() / 1000));
         let problem = format!("its clock is {off} {side} that of the other nodes");
-        add(true, problem, "`timedatectl set-ntp true` on it");
+        add(true, problem, "`timedatectl set-ntp true` on it".into());
     }
     for silent in &check.found.silent_name_servers {
         let problem = format!(
@@ -127,7 +127,7 @@ fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
         add(
             false,
             problem,
-            "change /etc/resolv.conf, and restart services that were started before",
+            "change /etc/resolv.conf, and restart services that were started before".into(),
         );
     }
 }
@@ -140,20 +140,24 @@ fn silent_managers(check: &NodeCheck, facts: &Facts, add: Add<'_>) {
     for silent in silent.filter(|silent| !lost.contains(silent.address.as_str())) {
         let problem = format!("no connection to the manager at {}: {}", silent.address, silent.why);
         let port = silent.address.rsplit(':').next().unwrap_or_default();
-        let mut fix = format!(
+        let open = Remedy::harmless(format!(
             "check that its host and daemon run, and open {port}/tcp there for this node: \
              `ufw allow proto tcp from ADDRESS to any port {port}`"
-        );
-        fix.push_str(match facts.managers.addrs.len() {
+        ));
+        let new_address = match facts.managers.addrs.len() {
             // The list is empty on a worker.
-            0 => "; if the manager's address has changed, run `swarm join NEW_ADDRESS` here",
-            1 => {
-                "; if the manager has lost that address, run `swarm init --force-new-cluster \
-                 --advertise-addr NEW_ADDRESS` on it"
-            }
-            _ => "",
-        });
-        add(true, problem, &fix);
+            0 => Some(Remedy::harmless(
+                "if the manager's address has changed, run `swarm join NEW_ADDRESS` here",
+            )),
+            1 => Some(Remedy::losing(
+                Loss::Protection,
+                "if the manager has lost that address, run `swarm init --force-new-cluster \
+                 --advertise-addr NEW_ADDRESS` on it",
+                "backups of the cluster pause until the nodes have connected again",
+            )),
+            _ => None,
+        };
+        add(true, problem, Advice::of([open].into_iter().chain(new_address)));
     }
 }
 
@@ -168,7 +172,7 @@ fn clear_text(facts: &Facts) -> Option<Finding> {
         problem: "traffic between containers crosses public addresses in clear text, including \
                   requests that arrived by HTTPS"
             .to_owned(),
-        fix: "`swarm update --encrypt-networks`".to_owned(),
+        fix: "`swarm update --encrypt-networks`".into(),
     })
 }
 
@@ -213,7 +217,7 @@ fn between(facts: &Facts) -> Vec<Finding> {
             if is_on_worker && way == Way::Closed {
                 let first =
                     "run `swarm doctor` on a manager: the other node may be down. If it is up, ";
-                finding.fix.insert_str(0, first);
+                finding.fix = format!("{first}{}", finding.fix).into();
             }
             found.push(finding);
         }
@@ -238,7 +242,7 @@ fn broken_way(way: Way, port: u32, node: String, others: &str) -> Finding {
                 .to_owned(),
         ),
     };
-    Finding { is_fault: true, nodes: vec![node], problem, fix }
+    Finding { is_fault: true, nodes: vec![node], problem, fix: fix.into() }
 }
 
 /// The node that is part of most pairs; `None` without pairs.

@@ -35,7 +35,7 @@ pub(super) fn finding(copies: &ImageCopies) -> Finding {
             copies.nodes.clone()
         },
         problem,
-        fix: fix(copies, is_lost),
+        fix: fix(copies, is_lost).into(),
     }
 }
 

@@ -43,6 +43,6 @@ async fn unreachable(checked: &NodeFacts, client: &Client) -> Option<Finding> {
              does not send the connection back",
             silent.address
         ),
-        fix: format!("run `ip address add {public} dev lo` on the node, also at each boot"),
+        fix: format!("run `ip address add {public} dev lo` on the node, also at each boot").into(),
     })
 }

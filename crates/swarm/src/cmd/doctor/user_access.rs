@@ -42,6 +42,7 @@ async fn unreachable(checked: &NodeFacts, facts: &Facts) -> Option<Finding> {
         fix: format!(
             "open {port}/tcp to this machine, or name the right address: `swarm node update \
              --public-addr IP {name}`"
-        ),
+        )
+        .into(),
     })
 }

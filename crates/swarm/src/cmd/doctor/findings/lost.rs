@@ -2,6 +2,7 @@
 //! that situation.
 
 use swarm_client::NodeCheck;
+use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::problem::ProblemKind;
 
 use super::{Add, Facts, Finding, NodeFacts};
@@ -27,9 +28,16 @@ pub(super) fn lost_majority(facts: &Facts) -> Option<Finding> {
         is_fault: true,
         nodes,
         problem: "too many managers do not answer, so no leader can be elected".to_owned(),
-        fix: "start their daemons; if they run, check the network and firewalls between the managers; \
-              only if they are lost permanently, run `swarm init --force-new-cluster` on one that is left"
-            .to_owned(),
+        fix: Advice::of([
+            Remedy::harmless(
+                "start their daemons; if they run, check the network and firewalls between the managers",
+            ),
+            Remedy::losing(
+                Loss::RecentWrites,
+                "only if they are lost permanently, run `swarm init --force-new-cluster` on one that is left",
+                "it becomes the only manager, and changes that it has not received are lost",
+            ),
+        ]),
     })
 }
 
@@ -43,7 +51,7 @@ pub(super) fn answer<'f>(of: &'f NodeFacts, facts: &Facts, add: Add<'_>) -> Opti
     if let Err(why) = &of.check {
         let fix = "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it; \
                    if the daemon runs, check the network and firewalls between it and the managers";
-        add(true, format!("the node did not check itself: {why}"), fix);
+        add(true, format!("the node did not check itself: {why}"), fix.into());
     }
     of.check.as_ref().ok()
 }

@@ -1,5 +1,5 @@
 use swarm_client::node_check::{HostFinding, NodePath, Silent};
-use swarm_types::fault::{HostFault, Remedy};
+use swarm_types::fault::HostFault;
 use swarm_types::problem::{ProblemKind, Severity};
 use swarm_types::spec::node::NodeRole;
 
@@ -142,7 +142,7 @@ fn node(facts: &mut Facts, index: usize) -> &mut Node {
 #[test]
 fn checks_do_not_repeat_what_the_managers_list() {
     let mut facts = healthy();
-    let closed = HostFault::FirewallDrops { chain: "forward".into(), remedy: Remedy::default() };
+    let closed = HostFault::FirewallDrops { chain: "forward".into(), remedy: "".into() };
     let what = closed.to_string();
     node(&mut facts, 0).description.warnings = vec![closed];
     let fix = String::new();
@@ -186,6 +186,10 @@ fn last_resort_is_advised_only_if_most_managers_accept_no_connection() {
         let found = findings(&facts);
 
         assert_eq!(found[0].fix.contains("--force-new-cluster"), is_advised, "{found:?}");
+        for remedy in found[0].fix.remedies() {
+            let is_forced = remedy.action.contains("--force-new-cluster");
+            assert_eq!(remedy.loss != Loss::Nothing, is_forced, "{remedy:?}");
+        }
     }
 }
 
