@@ -161,7 +161,10 @@ pub const fn volume_state(state: VolumeState) -> &'static str {
 #[must_use]
 pub fn pool_of<'n>(node: &'n Node, name: &str) -> Option<&'n PoolReport> {
     let is_pooled = node.volume(name).is_some_and(|it| it.is_pooled);
-    node.pool.as_ref().filter(|_| is_pooled || node.pool_fault(name).is_some())
+    if !is_pooled && node.pool_fault(name).is_none() {
+        return None;
+    }
+    node.pool.as_ref()
 }
 
 /// A pool's use as tables show it, such as `1.5GB of 40GB`. The total includes the room to grow.

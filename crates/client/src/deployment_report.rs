@@ -14,6 +14,9 @@ use swarm_types::text::short_id;
 /// The column of tasks has a fixed width, so that a row only changes with its own service.
 #[must_use]
 pub fn table(deployment: &DeploymentView) -> Vec<String> {
+    if deployment.services.is_empty() {
+        return Vec::new();
+    }
     let rows = deployment.services.iter().map(|service| {
         [service.name.clone(), versions(service), tasks(service), status(deployment, service)]
     });
@@ -25,7 +28,7 @@ pub fn table(deployment: &DeploymentView) -> Vec<String> {
     let line = |[name, versions, tasks, status]: &[String; 4]| {
         format!("{name:<first$}   {versions:<second$}   {tasks:<7}   {status}")
     };
-    rows.iter().filter(|_| !deployment.services.is_empty()).map(line).collect()
+    rows.iter().map(line).collect()
 }
 
 /// The names of the services that a deployment changes, or the target of a rollback.

@@ -78,7 +78,7 @@ impl Client {
         Box::pin(async move {
             let request = v1::ListLogsRequest {
                 // The answer also shows which other stacks had a service of this name.
-                stack: filter.stack.clone().filter(|_| filter.service.is_empty()),
+                stack: if filter.service.is_empty() { filter.stack.clone() } else { None },
                 service: filter.service.clone(),
                 task_prefix: filter.task_prefix.clone(),
                 since_ns: query.since.map(|at| at.0),

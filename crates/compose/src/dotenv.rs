@@ -175,7 +175,11 @@ fn unescaped(text: &str) -> String {
 /// Reads a character that is written as three octal digits.
 fn octal(text: &str) -> Option<(char, &str)> {
     let (digits, after) = text.split_at_checked(3)?;
-    let code = u8::from_str_radix(digits, 8).ok().filter(|_| !digits.starts_with('+'))?;
+    // `from_str_radix` accepts a sign.
+    if digits.starts_with('+') {
+        return None;
+    }
+    let code = u8::from_str_radix(digits, 8).ok()?;
     Some((code.into(), after))
 }
 

@@ -139,8 +139,8 @@ fn inherit_volumes(
             Vec::from_iter(owner.volumes.iter().filter(|it| it.r#type != "tmpfs").cloned());
         // The folders are those of the nodes on which the other service may run.
         let has_binds = mounts.iter().any(|it| it.r#type == "bind");
-        let constraints = owner.deploy.placement.constraints.iter().filter(|_| has_binds);
-        let constraints: Vec<String> = constraints.cloned().collect();
+        let constraints =
+            if has_binds { owner.deploy.placement.constraints.clone() } else { Vec::new() };
         if mounts.is_empty() {
             return Err(path.fault(format!(
                 "service {source} has no volumes in this file; list the VOLUME paths of its image there"

@@ -130,9 +130,12 @@ fn innermost<'c>(mut command: &'c Words, mut matches: &ArgMatches) -> (String, &
 /// Returns a shared option that was given but has no effect in `command`. `matches` are those of
 /// the whole program, to which clap copies global options from anywhere on the line.
 fn useless(command: &Words, matches: &ArgMatches) -> Option<&'static str> {
-    let undeclared = ["format", "quiet", "socket"].into_iter().filter(|it| !shows(command, it));
-    let targets = ["host", "context"].into_iter().filter(|_| calls(command) == Calls::Nothing);
-    undeclared.chain(targets).find(|option| is_typed(matches, option))
+    let mut options = vec!["format", "quiet", "socket"];
+    options.retain(|option| !shows(command, option));
+    if calls(command) == Calls::Nothing {
+        options.extend(["host", "context"]);
+    }
+    options.into_iter().find(|option| is_typed(matches, option))
 }
 
 fn is_typed(matches: &ArgMatches, option: &str) -> bool {
@@ -144,9 +147,15 @@ impl Global {
     fn prefer_typed(&mut self, matches: &ArgMatches) {
         let [socket, host, context] = ["socket", "host", "context"].map(|it| is_typed(matches, it));
         if socket || host || context {
-            self.socket.path.take_if(|_| !socket);
-            self.host.take_if(|_| !host);
-            self.context.take_if(|_| !context);
+            if !socket {
+                self.socket.path = None;
+            }
+            if !host {
+                self.host = None;
+            }
+            if !context {
+                self.context = None;
+            }
         }
     }
 }

@@ -90,8 +90,10 @@ impl SlotProgress {
     /// Why the task does not run; `None` if it runs or has completed.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
-        let is_late = !matches!(self.state, TaskState::Running | TaskState::Complete);
-        self.fault.as_ref().filter(|_| is_late).map(Fault::with_advice)
+        if matches!(self.state, TaskState::Running | TaskState::Complete) {
+            return None;
+        }
+        self.fault.as_ref().map(Fault::with_advice)
     }
 }
 

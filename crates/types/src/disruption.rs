@@ -27,8 +27,8 @@ impl TaskSpec {
     pub fn has_slot_volumes(&self) -> bool {
         let mut mounts = self.container().into_iter().flat_map(|it| &it.mounts);
         mounts.any(|it| {
-            let template = it.source.split_once("{{").filter(|_| it.kind == MountKind::Volume);
-            template.is_some_and(|(_, rest)| rest.contains(".Task.Slot"))
+            it.kind == MountKind::Volume
+                && it.source.split_once("{{").is_some_and(|(_, rest)| rest.contains(".Task.Slot"))
         })
     }
 

@@ -301,10 +301,12 @@ pub fn familiar(image: &str) -> String {
 #[must_use]
 pub fn distinctive(image: &str) -> String {
     let name = familiar(image);
-    match image.split_once('@').filter(|_| name.ends_with(":latest")) {
-        Some((_, digest)) => format!("{name}@{}", short_id(digest)),
-        None => name,
+    if name.ends_with(":latest")
+        && let Some((_, digest)) = image.split_once('@')
+    {
+        return format!("{name}@{}", short_id(digest));
     }
+    name
 }
 
 /// Whether this id prefix may select the image stored as `name`. A short prefix such as `db` can also be a

@@ -43,7 +43,7 @@ impl Service {
     #[must_use]
     pub fn previous_in_use(&self) -> Option<&ServiceSpec> {
         let is_in_use = self.job.is_none() && (self.is_updating() || self.is_paused());
-        self.previous_spec().filter(|_| is_in_use)
+        if is_in_use { self.previous_spec() } else { None }
     }
 
     /// Whether tasks of the two specs differ at most by forced restarts, and by rotated secrets and configs.

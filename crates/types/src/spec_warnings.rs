@@ -82,8 +82,11 @@ fn keeps_image_volumes(spec: &ServiceSpec) -> bool {
 
 /// A user may believe that a login or an allow list in these labels protects the routes.
 fn traefik_middlewares(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Notice> {
+    if !spec.is_routed() {
+        return None;
+    }
     let keys = spec.annotations.labels.keys().chain(container.labels.keys());
-    let keys = Vec::from_iter(keys.filter(|_| spec.is_routed()).filter(|key| {
+    let keys = Vec::from_iter(keys.filter(|key| {
         let key = key.to_ascii_lowercase();
         key.starts_with("traefik.") && key.contains(".middlewares")
     }));

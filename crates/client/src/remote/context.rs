@@ -108,7 +108,10 @@ impl UserContext {
     #[must_use]
     pub fn with_managers(&self, managers: Vec<String>) -> Self {
         let has_left = self.managers.contains(&self.address) && !managers.contains(&self.address);
-        let address = managers.first().filter(|_| has_left).unwrap_or(&self.address).clone();
+        let address = match managers.first() {
+            Some(first) if has_left => first.clone(),
+            _ => self.address.clone(),
+        };
         Self { address, managers, ..self.clone() }
     }
 

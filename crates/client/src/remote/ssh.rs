@@ -43,9 +43,12 @@ impl FromStr for SshHost {
         let rest = url.strip_prefix("ssh://").ok_or(InvalidSshHost)?;
         let (rest, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (user, rest) = rest.rsplit_once('@').map_or((None, rest), |(a, b)| (Some(a), b));
-        let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
-            Some((host, port)) => (host, Some(port.parse().map_err(|_| InvalidSshHost)?)),
-            None => (rest, None),
+        let (host, port) = match rest.rsplit_once(':') {
+            // A colon within brackets belongs to an IPv6 address.
+            Some((host, port)) if !rest.ends_with(']') => {
+                (host, Some(port.parse().map_err(|_| InvalidSshHost)?))
+            }
+            _ => (rest, None),
         };
         let host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
             Some(address) => word(address, ":")?,

@@ -138,7 +138,12 @@ impl StackChange {
     /// The object before and after; `None` if it was created or removed, or only has new data.
     #[must_use]
     pub fn comparable<'a>(&self, spec: &'a SpecChange) -> Option<(&'a Object, &'a Object)> {
-        spec.before.as_ref().zip(spec.after.as_ref()).filter(|_| !self.has_older_version(spec))
+        let before = spec.before.as_ref()?;
+        let after = spec.after.as_ref()?;
+        if self.has_older_version(spec) {
+            return None;
+        }
+        Some((before, after))
     }
 
     /// Whether the command gave this secret or config the name of another version.

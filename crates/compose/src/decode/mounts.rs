@@ -175,7 +175,9 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
 fn one_of_range(path: &Path, ports: &mut Vec<Port>, context: &mut Context<'_>) {
     let all = ports.len();
     ports.dedup_by_key(|port| port.target);
-    if let Some(first) = ports.first().filter(|_| ports.len() < all) {
+    if ports.len() < all
+        && let Some(first) = ports.first()
+    {
         context.warnings.push(path.notice(|path| {
             format!(
                 "{path}: only port {} of the range is published: it balances requests over all \

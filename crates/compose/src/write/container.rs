@@ -83,7 +83,7 @@ fn health(check: &HealthConfig) -> HealthCheck {
     if check.test == ["NONE"] {
         return HealthCheck { disable: true, ..HealthCheck::default() };
     }
-    let period = |it: std::time::Duration| Some(Period(it)).filter(|_| !it.is_zero());
+    let period = |it: std::time::Duration| if it.is_zero() { None } else { Some(Period(it)) };
     HealthCheck {
         test: check.test.clone(),
         timeout: period(check.timeout),

@@ -52,9 +52,11 @@ fn rollout(config: &UpdateConfig) -> Option<Rollout> {
         parallelism: Some(config.parallelism).filter(|it| *it != default.parallelism),
         delay: Period(config.delay),
         failure_action: unless(config.failure_action == default.failure_action, action),
-        monitor: Period(
-            Some(config.monitor).filter(|_| config.has_explicit_monitor()).unwrap_or_default(),
-        ),
+        monitor: if config.has_explicit_monitor() {
+            Period(config.monitor)
+        } else {
+            Period::default()
+        },
         max_failure_ratio: f64::from(config.max_failure_millionths) / 1e6,
         order: unless(config.order == default.order, word_of(&config.order, &UPDATE_ORDERS)),
     };

@@ -211,9 +211,9 @@ impl<'a> File<'a> {
     fn secret(&mut self, name: &str) -> String {
         let Named { key, name: full, external } = self.secrets.named(name);
         let known = self.objects.secrets.iter().find(|it| it.annotations.name == name);
-        let driver = known.and_then(|it| it.driver.clone()).filter(|_| !external);
+        let driver = known.and_then(|it| it.driver.clone());
         let object = match (known, driver) {
-            (Some(known), Some(driver)) => FileObject {
+            (Some(known), Some(driver)) if !external => FileObject {
                 name: full,
                 driver: driver.name,
                 driver_opts: driver.options,
@@ -231,15 +231,15 @@ impl<'a> File<'a> {
     fn file(&mut self, name: &str) -> String {
         let Named { key, name: full, external } = self.configs.named(name);
         let known = self.objects.configs.iter().find(|it| it.annotations.name == name);
-        let object = match known.filter(|_| !external) {
-            Some(known) => FileObject {
+        let object = match known {
+            Some(known) if !external => FileObject {
                 name: full,
                 file: format!("./{CONFIGS}/{}", file_name(name)),
                 labels: own_labels(&known.annotations.labels),
                 template_driver: known.templating.clone().unwrap_or_default().name,
                 ..FileObject::default()
             },
-            None => FileObject { name: full, external: true, ..FileObject::default() },
+            _ => FileObject { name: full, external: true, ..FileObject::default() },
         };
         self.config.configs.insert(key.clone(), object);
         key
@@ -288,9 +288,9 @@ impl<'a> File<'a> {
     /// Declares a network; returns its key.
     fn network(&mut self, name: &str, spec: Option<&NetworkSpec>) -> String {
         let Named { key, name: full, external } = self.networks.named(name);
-        let network = match spec.filter(|_| !external) {
-            Some(spec) => Network { name: full, ..own_network(spec) },
-            None => Network { name: full, external: true, ..Network::default() },
+        let network = match spec {
+            Some(spec) if !external => Network { name: full, ..own_network(spec) },
+            _ => Network { name: full, external: true, ..Network::default() },
         };
         // The network `default` exists without an entry.
         if key != DEFAULT_NETWORK || network != Network::default() {

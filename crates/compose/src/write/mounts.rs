@@ -43,7 +43,8 @@ impl File<'_> {
     /// Declares the volume of a mount; returns its key.
     fn declared(&mut self, mount: &Mount) -> String {
         let Named { key, name, external } = self.volumes.named(&mount.source);
-        let options = mount.volume.clone().filter(|_| !external).unwrap_or_default();
+        let options = if external { None } else { mount.volume.clone() };
+        let options = options.unwrap_or_default();
         let driver = options.driver.unwrap_or_default();
         let volume = Volume {
             name,

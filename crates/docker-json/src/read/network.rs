@@ -46,8 +46,11 @@ fn subnet(spec: &wire::IpamConfig) -> Result<IpamConfig, ReadError> {
         ReadError::Refused(format!("invalid network config:\ninvalid {what} {name}: {why}").into())
     };
     let block = |what: &str, text: &str| {
-        let parsed = text.parse::<IpNetwork>().ok().filter(|_| text.contains('/'));
-        parsed.ok_or_else(|| refused(what, text, "invalid CIDR block notation"))
+        match text.parse::<IpNetwork>() {
+            // The parser also accepts an address without a prefix length.
+            Ok(block) if text.contains('/') => Ok(block),
+            _ => Err(refused(what, text, "invalid CIDR block notation")),
+        }
     };
     let address = |what: &str, name: &str, text: &str| {
         text.parse::<IpAddr>().map_err(|_| refused(what, name, "invalid address"))

@@ -172,6 +172,9 @@ fn compare(old: &Settings, new: &Settings) -> Vec<Difference> {
 }
 
 fn edits(old: Option<&Value>, new: Option<&Value>) -> Vec<Edit> {
+    if old == new {
+        return Vec::new();
+    }
     let shown = |text: &String| ellipsis(text, MAX_VALUE_LEN);
     let text = |value: Option<&Value>| match value {
         Some(Value::Text(text)) => Some(shown(text)),
@@ -181,7 +184,7 @@ fn edits(old: Option<&Value>, new: Option<&Value>) -> Vec<Edit> {
         Some(Value::Set(entries)) => entries.clone(),
         _ => BTreeSet::new(),
     };
-    match new.or(old).filter(|_| old != new) {
+    match new.or(old) {
         None => Vec::new(),
         Some(Value::Text(_)) => vec![Edit::Changed(text(old), text(new))],
         Some(Value::Opaque(_)) => vec![Edit::Replaced],

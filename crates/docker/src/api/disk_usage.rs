@@ -18,7 +18,7 @@ const TYPES: [&str; 4] = ["image", "container", "volume", "build-cache"];
 
 /// Sizes of what the node holds, of the given types or of all.
 pub(crate) async fn disk_usage(Extension(api): Shared, query: Query, version: Version) -> Outcome {
-    let wanted: Vec<&str> = query.all("type").filter(|_| version.0 >= 42).collect();
+    let wanted: Vec<&str> = if version.0 >= 42 { query.all("type").collect() } else { Vec::new() };
     if let Some(unknown) = wanted.iter().find(|it| !TYPES.contains(it)) {
         return Err(ApiError::invalid(format!("unknown object type: {unknown}")));
     }

@@ -268,7 +268,7 @@ impl Lines {
                     return needs_newline.then(|| line(self.shape, None, at, stderr, &[], false));
                 }
                 let goes_on = if partial { !broken.insert(task) } else { broken.remove(&task) };
-                let task = tasks.get(&task).filter(|_| !goes_on);
+                let task = if goes_on { None } else { tasks.get(&task) };
                 Some(line(self.shape, task, at, stderr, &data, partial))
             }
             // Send the failure as a line: clients stop at an error of the stream, but the other tasks continue.

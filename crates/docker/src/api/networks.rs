@@ -74,7 +74,9 @@ async fn predefined(api: &Api) -> Result<Vec<wire::Network>, ApiError> {
 
 /// The network as Docker answers at that version.
 fn answer(mut network: wire::Network, version: Version) -> wire::Network {
-    network.enable_ipv4 = network.enable_ipv4.filter(|_| version.0 >= 48);
+    if version.0 < 48 {
+        network.enable_ipv4 = None;
+    }
     // Docker has `null` for the empty maps of a network of the cluster, until the node is on it.
     if network.scope == "swarm" && network.containers.as_ref().is_none_or(BTreeMap::is_empty) {
         network.containers = None;

@@ -30,11 +30,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The head of the answer that accepts a handshake.
 pub(crate) fn accept(headers: &HeaderMap) -> Result<String, ApiError> {
     let is_known = headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
-    let key = headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_known).ok_or_else(|| {
-        ApiError::invalid(
-            "not a WebSocket handshake: send Sec-WebSocket-Key and Sec-WebSocket-Version: 13",
-        )
-    })?;
+    let key = match headers.get(SEC_WEBSOCKET_KEY) {
+        Some(key) if is_known => key,
+        _ => {
+            return Err(ApiError::invalid(
+                "not a WebSocket handshake: send Sec-WebSocket-Key and Sec-WebSocket-Version: 13",
+            ));
+        }
+    };
     Ok(format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
          Sec-WebSocket-Accept: {}\r\n\r\n",

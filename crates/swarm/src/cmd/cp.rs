@@ -114,7 +114,8 @@ fn destination(
     let shown = target.display().to_string();
     match (source_kind, target_kind) {
         (_, Some(Kind::Folder)) => {
-            let name = Path::new(source).file_name().filter(|_| !source.ends_with("/."));
+            // `FOLDER/.` means the contents of the folder.
+            let name = if source.ends_with("/.") { None } else { Path::new(source).file_name() };
             return Ok((target.to_owned(), name.map(ToOwned::to_owned)));
         }
         (Kind::Folder, Some(Kind::File)) => bail!("cannot copy a folder to the file {shown}"),

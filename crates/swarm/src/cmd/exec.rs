@@ -77,7 +77,7 @@ pub(crate) async fn run(args: Exec, client: &Client, out: &mut Printer) -> anyho
         dir: args.workdir,
         user: args.user,
         tty: args.tty,
-        size: terminal::size().filter(|_| args.tty),
+        size: if args.tty { terminal::size() } else { None },
         stdin: args.interactive && !args.detach,
         privileged: args.privileged,
     };

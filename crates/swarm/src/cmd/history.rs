@@ -51,7 +51,9 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
     let name = args.name.as_deref().map(super::folder::past_name);
     let changes = client.changes(name.as_deref(), since, args.read.consistency()).await?;
     let changes = args.read.unwrap(changes, out);
-    if let Some(name) = name.filter(|_| changes.is_empty()) {
+    if changes.is_empty()
+        && let Some(name) = name
+    {
         let of_stack = client.history(&name, args.read.consistency()).await?;
         if of_stack.value.is_empty() {
             out.warn(format_args!("No change of {name} is in the history"));

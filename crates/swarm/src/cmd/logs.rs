@@ -188,11 +188,8 @@ impl Source {
             }
             Self::Service(service) => (&service.spec.annotations, any),
             Self::Slot(_, task) => {
-                let node = task.node.filter(|_| task.template.global);
-                (
-                    &task.template.service_annotations,
-                    LogFilter { slot: Some(task.slot), node, ..any },
-                )
+                let (slot, node) = task.slot_key();
+                (&task.template.service_annotations, LogFilter { slot: Some(slot), node, ..any })
             }
         };
         Some(LogFilter {
@@ -277,9 +274,11 @@ async fn open(
     // `--tail` alone means the latest lines, not the tail of every task of the past week.
     let is_latest =
         query.tail.is_some() && query.since.or(query.until).is_none() && query.grep.is_empty();
-    let mut stored = match filter.filter(|_| !is_latest || tasks.is_empty()) {
-        Some(filter) => client.stored_logs(&filter, &query).await?,
-        None => StoredLogs::default(),
+    let mut stored = match filter {
+        Some(filter) if !is_latest || tasks.is_empty() => {
+            client.stored_logs(&filter, &query).await?
+        }
+        _ => StoredLogs::default(),
     };
     if let Source::Task(task) | Source::Slot(_, task) = source {
         anyhow::ensure!(options.follow || !tasks.is_empty() || !stored.is_empty(), silent(task));

@@ -93,13 +93,16 @@ pub(super) async fn only_task(
     let tasks = live_tasks(&service, client).await?;
     // A task and its replacement have the same name, and count as one.
     let names: BTreeSet<String> = tasks.iter().map(task_table::name).collect();
-    prefer.choose(&tasks).filter(|_| names.len() == 1).cloned().with_context(|| {
-        format!(
-            "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
-            names.len(),
-            task_table::name(&tasks[0])
-        )
-    })
+    if names.len() == 1
+        && let Some(task) = prefer.choose(&tasks)
+    {
+        return Ok(task.clone());
+    }
+    anyhow::bail!(
+        "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
+        names.len(),
+        task_table::name(&tasks[0])
+    )
 }
 
 /// Returns the tasks of the service that have not ended. Fails if there is none.

@@ -127,7 +127,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         let created = client.init("").await.context("cannot create the cluster")?;
         out.note(format_args!("Created a cluster: this node ({}) is its manager.", created.node));
     }
-    let here = client.info().await?.node.filter(|_| !client.is_remote());
+    let node = client.info().await?.node;
+    let here = if client.is_remote() { None } else { node };
     if client.is_remote() {
         require_constraints(&stack)?;
     }

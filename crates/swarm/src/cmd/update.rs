@@ -81,7 +81,9 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     if args.backup.take_over {
         backup::take_over(client, out).await?;
     }
-    if let Some(config) = spec.backup.as_ref().filter(|_| spec.backup != cluster.spec.backup) {
+    if spec.backup != cluster.spec.backup
+        && let Some(config) = &spec.backup
+    {
         backup::report_setup(config, client, out).await?;
     }
     if args.encrypt_networks.is_some() {

@@ -50,7 +50,7 @@ fn with_values(arg: Arg, path: &[String], socket: &Path) -> Arg {
     }
     // `swarm dev` has its own nodes, so do not complete its arguments from this daemon's cluster.
     let is_of_swarm = path.get(1).is_none_or(|group| group != "dev");
-    if let Some(kinds) = kinds(&value, path).filter(|_| is_of_swarm) {
+    if is_of_swarm && let Some(kinds) = kinds(&value, path) {
         let socket = socket.to_owned();
         return arg.add(ArgValueCandidates::new(move || names(kinds, &socket)));
     }

@@ -80,7 +80,10 @@ pub(crate) fn advice(fault: &Fault) -> String {
 /// `None` if no helper has failed.
 pub(crate) fn config_without_failed_helpers() -> anyhow::Result<Option<TempDir>> {
     let helpers = Vec::from_iter(failed().keys().cloned());
-    let Some(file) = output::config_path().filter(|_| !helpers.is_empty()) else { return Ok(None) };
+    if helpers.is_empty() {
+        return Ok(None);
+    }
+    let Some(file) = output::config_path() else { return Ok(None) };
     let copy = copy_without(&file, &helpers);
     copy.map(Some).with_context(|| format!("copy {} without its credential helper", file.display()))
 }

@@ -168,7 +168,7 @@ impl Printer {
 
     /// Returns the size of the terminal that shows the progress; `None` for other outputs.
     pub(crate) fn terminal(&self) -> Option<TerminalSize> {
-        terminal::size().filter(|_| self.is_terminal)
+        if self.is_terminal { terminal::size() } else { None }
     }
 
     /// Shows the progress. A terminal replaces the lines of the last call, other outputs get the new
@@ -286,7 +286,7 @@ impl Printer {
     }
 
     fn format_of(&self, kind: &ListKind) -> Format {
-        let default = || self.defaults.get(kind.config_key).filter(|_| !self.quiet);
+        let default = || if self.quiet { None } else { self.defaults.get(kind.config_key) };
         self.format.clone().or_else(default).unwrap_or(Format::Table(None))
     }
 

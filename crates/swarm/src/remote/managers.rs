@@ -34,7 +34,9 @@ pub(crate) async fn first_open(addresses: &[String]) -> Option<&String> {
 /// Saves the current managers in the user's context that `client` has connected with. If that fails, the
 /// context keeps its list until the next command.
 pub(crate) async fn refresh(client: &Client) {
-    if let Some(name) = client.context().filter(|_| client.dialed().is_some()) {
+    if let Some(name) = client.context()
+        && client.dialed().is_some()
+    {
         let _ = timeout(LIST_DEADLINE, save_list(name, client)).await;
     }
 }
@@ -70,7 +72,9 @@ pub(crate) async fn log_in<'h>(
                 without_leader.get_or_insert((host, client));
             }
             Ok((client, _)) => {
-                if let Some(name) = name.filter(|_| position > 0) {
+                if position > 0
+                    && let Some(name) = name
+                {
                     // Without the new order, the next command only takes longer.
                     let _ = try_first(name, host);
                 }

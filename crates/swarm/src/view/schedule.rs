@@ -30,8 +30,11 @@ pub(crate) fn lines(service: &Service, now: Timestamp) -> Vec<String> {
     let timeout = service.spec.job_timeout().map(format_duration);
     lines.extend(timeout.map(|timeout| format!("Job Timeout:\t{timeout}")));
     lines.extend(last_run(service, now).map(|last| format!("Last Run:\t{last}")));
-    let started = job.started_at().filter(|_| job.outcome().is_none());
-    lines.extend(started.map(|at| format!("Current Run:\tstarted {}", ago(at, now))));
+    if job.outcome().is_none()
+        && let Some(at) = job.started_at()
+    {
+        lines.push(format!("Current Run:\tstarted {}", ago(at, now)));
+    }
     let Some(schedule) = service.spec.schedule() else { return lines };
     let line = service.spec.annotations.fields.schedule.as_ref().map_or("", |it| &it.line);
     lines.push(format!("Schedule:\t{line}"));

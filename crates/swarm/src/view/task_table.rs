@@ -124,8 +124,12 @@ pub(crate) fn host(node: &Node) -> &str {
 /// `SERVICE.SLOT`, or `SERVICE.NODE` for tasks without a slot.
 pub(crate) fn name(task: &Task) -> String {
     let full = task.name();
-    let without_id = full.rsplit_once('.').filter(|_| task.service().is_some());
-    without_id.map_or(full.clone(), |(name, _)| name.to_owned())
+    if task.service().is_some()
+        && let Some((name, _id)) = full.rsplit_once('.')
+    {
+        return name.to_owned();
+    }
+    full
 }
 
 /// Returns the id of a task. A container without a service has the id that `docker ps` shows.

@@ -25,7 +25,10 @@ impl ClusterVolumes {
     pub(crate) async fn read(client: &Client) -> Result<Option<Self>, ClientError> {
         let info = client.info().await?;
         let has_manager = info.is_manager && info.state == LocalState::Active;
-        let Some(here) = info.node.filter(|_| has_manager) else { return Ok(None) };
+        if !has_manager {
+            return Ok(None);
+        }
+        let Some(here) = info.node else { return Ok(None) };
         let consistency = info.leader.map_or(Consistency::Stale, |_| Consistency::Linearizable);
         let (volumes, nodes) =
             tokio::try_join!(client.cluster_volumes(consistency), client.nodes(consistency))?;

@@ -84,8 +84,9 @@ impl Deployment {
         let keeps_before =
             !state.is_settled() || self.retains_all_specs && state != DeploymentState::Completed;
         self.services.iter().flat_map(move |service| {
-            let after = service.spec.as_ref().filter(|_| keeps_after);
-            after.into_iter().chain(service.before.as_ref().filter(|_| keeps_before))
+            let after = if keeps_after { service.spec.as_ref() } else { None };
+            let before = if keeps_before { service.before.as_ref() } else { None };
+            after.into_iter().chain(before)
         })
     }
 }
@@ -119,8 +120,12 @@ impl DeployedService {
     /// that since.
     #[must_use]
     pub fn is_one_shot(&self, present: Option<&Service>) -> bool {
-        let decided = present.filter(|_| self.kind == ServiceKind::Undecided);
-        decided.map_or(self.kind, |it| it.kind) == ServiceKind::OneShot
+        if self.kind == ServiceKind::Undecided
+            && let Some(present) = present
+        {
+            return present.kind == ServiceKind::OneShot;
+        }
+        self.kind == ServiceKind::OneShot
     }
 }
 

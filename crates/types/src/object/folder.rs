@@ -207,7 +207,9 @@ impl<'s> FolderUse<'s> {
         let constraints = task.placement.constraints.as_slice();
         let is_placed = task.placement.chooses_nodes();
         // A user who chooses nodes has checked that they have the devices.
-        folders.extend(HostFolder::devices(service, task).filter(|_| !is_placed));
+        if !is_placed {
+            folders.extend(HostFolder::devices(service, task));
+        }
         let is_only_writer = folders.first()?.is_writable && tasks <= 1;
         let is_disk = |it: &Mount| it.kind == MountKind::Volume && HostFolder::of(it).is_some();
         let needs_tie = !container.attached

@@ -53,7 +53,8 @@ impl Task {
     #[must_use]
     pub fn enforced_lease(&self) -> Option<Duration> {
         let is_known = self.status.lease_index >= self.lease_index();
-        self.spec().lease(self.lease().filter(|_| is_known))
+        let known = if is_known { self.lease() } else { None };
+        self.spec().lease(known)
     }
 
     /// The newest [`VolumeLease::index`], which the node confirms in the task's status.

@@ -125,7 +125,8 @@ impl Node {
     #[must_use]
     pub fn pool_fault(&self, volume: &str) -> Option<&CopyFault> {
         let pool = self.pool.as_ref()?;
-        pool.fault.as_ref().filter(|_| pool.unavailable.iter().any(|it| it == volume))
+        let fault = pool.fault.as_ref()?;
+        if pool.unavailable.iter().any(|it| it == volume) { Some(fault) } else { None }
     }
 
     /// False while the node hasn't reported its volumes since the cluster was restored.

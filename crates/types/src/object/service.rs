@@ -84,9 +84,10 @@ impl Service {
     /// The schedule from which to show the next run; `None` while the job is stopped, and in a fork.
     #[must_use]
     pub fn active_schedule(&self) -> Option<crate::schedule::Schedule> {
-        self.spec
-            .schedule()
-            .filter(|_| !self.is_stopped() && self.spec.annotations.fields.fork.is_none())
+        if self.is_stopped() || self.spec.annotations.fields.fork.is_some() {
+            return None;
+        }
+        self.spec.schedule()
     }
 
     /// A service for [`Change::CreateService`](crate::Change::CreateService), with nothing

@@ -243,7 +243,8 @@ impl Task {
     /// Identifies its slot within the service: by number, or by node for a global service.
     #[must_use]
     pub fn slot_key(&self) -> (u64, Option<NodeId>) {
-        (self.slot, self.node.filter(|_| self.template.global))
+        let node = if self.template.global { self.node } else { None };
+        (self.slot, node)
     }
 
     /// True while the managers want it to run, to be ready to, or to run until it completes.
@@ -345,8 +346,10 @@ impl Task {
     /// [`Self::container_name`], so that lists do not repeat the name.
     #[must_use]
     pub fn docker_name(&self) -> String {
-        let own = self.container_name().filter(|_| !self.status.state.is_terminal());
-        own.map_or_else(|| self.name(), str::to_owned)
+        if self.status.state.is_terminal() {
+            return self.name();
+        }
+        self.container_name().map_or_else(|| self.name(), str::to_owned)
     }
 
     /// The digest of the image that its container was made from, once there is a container.

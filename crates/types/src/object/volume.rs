@@ -83,8 +83,10 @@ impl Volume {
     /// How long its snapshots are kept; `None` unless it asks for history itself.
     #[must_use]
     pub fn history(&self) -> Option<Duration> {
-        let period = self.policy().history.max(self.activity.min_history);
-        period.filter(|_| self.scope == VolumeScope::Single)
+        if self.scope != VolumeScope::Single {
+            return None;
+        }
+        self.policy().history.max(self.activity.min_history)
     }
 
     /// True if it, and so its group, must be in its node's pool.
@@ -115,9 +117,10 @@ impl Volume {
     /// True if the volume with that name and mark on the node has the data of this `single` volume.
     #[must_use]
     pub fn is_current_copy(&self, node: NodeId, name: &str, mark: Option<CopyMark>) -> bool {
-        let Some(required) = self.required_copy().filter(|_| self.node == Some(node)) else {
+        if self.node != Some(node) {
             return false;
-        };
+        }
+        let Some(required) = self.required_copy() else { return false };
         matches!(&self.copy, CurrentCopy::Adopted(source) if source == name)
             || (name == self.name() && mark.is_some_and(|mark| required.accepts(&mark)))
     }

@@ -43,7 +43,10 @@ impl HostName {
     /// The wildcard that includes this name; `None` for a wildcard.
     #[must_use]
     pub fn wildcard(&self) -> Option<Self> {
-        let (_, domain) = self.0.split_once('.').filter(|_| !self.is_wildcard())?;
+        if self.is_wildcard() {
+            return None;
+        }
+        let (_, domain) = self.0.split_once('.')?;
         Some(Self(format!("*.{domain}")))
     }
 

@@ -142,7 +142,10 @@ impl ErrorLimit {
         let digits = format!("{whole}{fraction:0<2}");
         let is_valid = matches!((whole.len(), fraction.len()), (1..=2, 0..=2))
             && digits.bytes().all(|it| it.is_ascii_digit());
-        let basis_points = digits.parse().ok().filter(|_| is_valid)?;
+        if !is_valid {
+            return None;
+        }
+        let basis_points = digits.parse().ok()?;
         Some(Self { basis_points, watch: Self::DEFAULT_WATCH })
     }
 

@@ -48,7 +48,10 @@ impl ServiceSpec {
     /// A setting that the spec cannot have because it shares a network, as its key in a compose file.
     #[must_use]
     pub fn own_network_setting(&self) -> Option<&'static str> {
-        let container = self.task.container().filter(|_| self.task.shares_network())?;
+        if !self.task.shares_network() {
+            return None;
+        }
+        let container = self.task.container()?;
         let settings = [
             ("networks", self.task.networks.is_empty()),
             ("ports", self.endpoint.ports.is_empty()),

@@ -94,8 +94,11 @@ impl Retention {
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
+        if text == "all" {
+            return Some(Self::ALL);
+        }
         let mut rules = Self::ALL;
-        for rule in text.split(',').filter(|_| text != "all") {
+        for rule in text.split(',') {
             let (name, value) = rule.trim().split_once('=')?;
             let count = match name {
                 "within" => {

@@ -82,7 +82,8 @@ fn offered(target: Target<'_>) -> (&str, &str, Vec<Action>) {
             ];
             // Only the managers write the proxy.
             let is_proxy = proxy::is_name(&service.spec.annotations.name);
-            let actions = actions.into_iter().flatten().filter(|_| !is_proxy).collect();
+            let actions =
+                if is_proxy { Vec::new() } else { actions.into_iter().flatten().collect() };
             (service.spec.annotations.stack(), service.id.as_str(), actions)
         }
         Target::Volume(listed) => {

@@ -64,8 +64,9 @@ pub(super) fn scale(row: ServiceRow, replicas: u64) -> Result<Question, Refusal>
 pub(super) fn restart(row: ServiceRow) -> Result<Question, Refusal> {
     let name = name(&row);
     let spec = &row.service.spec;
-    let Some(settings) = spec.update.as_ref().filter(|_| !spec.mode.is_job()) else {
-        return Err(Refusal::conflict(format!("{name} is a job: run it instead.")));
+    let settings = match &spec.update {
+        Some(settings) if !spec.mode.is_job() => settings,
+        _ => return Err(Refusal::conflict(format!("{name} is a job: run it instead."))),
     };
     if row.desired == 0 {
         return Err(Refusal::conflict(format!("{name} has no task to restart.")));

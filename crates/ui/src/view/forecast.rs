@@ -16,11 +16,10 @@ pub(super) fn line(scene: &Scene<'_>, stack: &str) -> Markup {
         .flat_map(|(node, it)| it.services.iter().map(move |service| (*node, it, service)));
     let worst =
         all.filter(|it| it.2.stack == stack).min_by_key(|it| (it.2.effect, it.1.keeps_quorum()));
-    let is_sound =
-        !cluster.problems.iter().any(|it| it.stack == stack && it.severity == Severity::Fault);
-    let Some((node, forecast, service)) = worst.filter(|_| is_sound) else {
+    let Some((node, forecast, service)) = worst else { return Markup::default() };
+    if cluster.problems.iter().any(|it| it.stack == stack && it.severity == Severity::Fault) {
         return Markup::default();
-    };
+    }
     let node = cluster.node(node).map_or("", host);
     let name = &service.name;
     let up = cluster.nodes.iter().filter(|it| it.is_up()).count();

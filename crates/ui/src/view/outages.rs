@@ -76,13 +76,19 @@ impl<'a> Outage<'a> {
 
     /// The service that has the root cause.
     fn culprit(&self, cluster: &'a Cluster) -> Option<&'a ServiceRow> {
-        cluster.service(&self.root.object).filter(|_| self.root.kind.subject() == Subject::Service)
+        if self.root.kind.subject() != Subject::Service {
+            return None;
+        }
+        cluster.service(&self.root.object)
     }
 
     fn cause(&self, cluster: &'a Cluster) -> String {
         if let Some(volume) = self.volume {
-            let user = cluster.services.iter().find(|it| is_mounted(volume, it));
-            let user = user.filter(|_| !is_mounted(volume, self.row)).unwrap_or(self.row);
+            let user = if is_mounted(volume, self.row) {
+                self.row
+            } else {
+                cluster.services.iter().find(|it| is_mounted(volume, it)).unwrap_or(self.row)
+            };
             return match volume.hostname.as_str() {
                 "" => format!("{} cannot use its data", name_in_stack(user)),
                 host => format!("the data of {} is on {host}", name_in_stack(user)),

@@ -139,7 +139,8 @@ pub(super) fn short_digests(text: &str) -> String {
     for piece in text.split_inclusive(|c: char| !c.is_ascii_hexdigit()) {
         let (digits, end) = piece.split_at(piece.bytes().take_while(u8::is_ascii_hexdigit).count());
         let is_digest = digits.len() > MAX_NUMBER || short.ends_with("sha256:");
-        short.push_str(digits.get(..SHORT_DIGEST).filter(|_| is_digest).unwrap_or(digits));
+        let shown = if is_digest { digits.get(..SHORT_DIGEST).unwrap_or(digits) } else { digits };
+        short.push_str(shown);
         short.push_str(end);
     }
     short

@@ -28,5 +28,8 @@ fn new_image(change: &SpecChange) -> Option<String> {
     let Some(Object::Service(after)) = &change.after else { return None };
     let is_kept =
         matches!(&change.before, Some(Object::Service(it)) if it.spec.task == after.spec.task);
-    after.spec.task.container().filter(|_| !is_kept).map(|it| familiar(&it.image))
+    if is_kept {
+        return None;
+    }
+    after.spec.task.container().map(|it| familiar(&it.image))
 }

@@ -23,7 +23,8 @@ const MAX_ROWS: usize = 200;
 pub(super) type Slot = (Option<ServiceId>, u64, Option<NodeId>);
 
 pub(super) fn slot(task: &Task) -> Slot {
-    (task.service(), task.slot, task.node.filter(|_| task.template.global))
+    let (number, node) = task.slot_key();
+    (task.service(), number, node)
 }
 
 pub(super) fn service_name(task: &Task) -> &str {
@@ -165,6 +166,7 @@ fn facts(cluster: &Cluster, task: &Task) -> Markup {
     let addresses = task.networks.iter().flat_map(|it| &it.addresses);
     let addresses: Vec<String> = addresses.map(|it| it.ip().to_string()).collect();
     let container = task.status.container.as_ref();
+    let stop_reason = if task.wanted() { None } else { task.desired_reason };
     html! {
         dl.card.facts id="facts" {
             (fact("Node", node_link(cluster, task.node)))
@@ -174,7 +176,7 @@ fn facts(cluster: &Cluster, task: &Task) -> Markup {
             (fact("Addresses", addresses.join(", ")))
             @if let Some(code) = container.and_then(|it| it.exit_code) { (fact("Exit code", code)) }
             @if container.is_some_and(|it| it.out_of_memory) { (fact("Killed", "out of memory")) }
-            @if let Some(reason) = task.desired_reason.filter(|_| !task.wanted()) {
+            @if let Some(reason) = stop_reason {
                 (fact("Stopped because", reason.to_string()))
             }
             (fact("ID", html! { span.mono title=(task.id.as_str()) { (short_id(task.id.as_str())) } }))

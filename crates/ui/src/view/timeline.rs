@@ -44,7 +44,12 @@ pub(super) fn card(scene: &Scene<'_>, stack: &str, volumes: &[&ClusterVolume]) -
     }
     // A silent node is no news for a stack that has nothing saved.
     let has_saved = is_protected || !points.is_empty();
-    let gaps = BTreeSet::from_iter(saved().flat_map(|it| &it.gaps).filter(|_| has_saved));
+    let gaps = if has_saved {
+        BTreeSet::from_iter(saved().flat_map(|it| &it.gaps))
+    } else {
+        BTreeSet::new()
+    };
+    let omitted = if is_protected { omission(scene) } else { None };
     let mut operations = volumes.iter().filter_map(|it| it.volume.operation());
     let is_restoring = operations.any(|it| it.kind == OperationKind::Restore);
     let shown = entries.get(..MAX_ROWS).unwrap_or(&entries);
@@ -65,7 +70,7 @@ pub(super) fn card(scene: &Scene<'_>, stack: &str, volumes: &[&ClusterVolume]) -
                     (parts::more(entries.len(), MAX_ROWS, None))
                 }
             }
-            @if let Some(text) = omission(scene).filter(|_| is_protected) { p.more { (text) } }
+            @if let Some(text) = omitted { p.more { (text) } }
         }
     }
 }

@@ -115,9 +115,9 @@ impl Instance<'_> {
                 }
                 (Form::Unspecified, propagation) => {
                     let mut long = container::mount(mount);
-                    let bind = long.bind_options.as_mut();
-                    if let Some(bind) =
-                        bind.filter(|_| propagation.is_empty() && self.local.container.is_some())
+                    if propagation.is_empty()
+                        && self.local.container.is_some()
+                        && let Some(bind) = &mut long.bind_options
                     {
                         bind.propagation.clear();
                     }

@@ -29,9 +29,8 @@ impl Instance<'_> {
         }
         let first = self.local.task.spec().networks.first().map(|it| words::network(it.target));
         match self.notation.network_mode.as_str() {
-            "" | "default" => first
-                .filter(|_| !self.notation.network_disabled)
-                .unwrap_or_else(|| BRIDGE.to_owned()),
+            "" | "default" if self.notation.network_disabled => BRIDGE.to_owned(),
+            "" | "default" => first.unwrap_or_else(|| BRIDGE.to_owned()),
             given => given.to_owned(),
         }
     }
@@ -39,12 +38,12 @@ impl Instance<'_> {
     pub(super) fn network_settings(&self, names: &NetworkNames) -> NetworkSettings {
         let networks = self.endpoints(names);
         let bridge = networks.get(BRIDGE).cloned().unwrap_or_default();
-        let own = self
-            .local
-            .container
-            .as_ref()
-            .filter(|_| !self.network_mode().starts_with("container:"));
-        let netns = own.map(|it| it.netns.clone()).unwrap_or_default();
+        let netns = match &self.local.container {
+            Some(container) if !self.network_mode().starts_with("container:") => {
+                container.netns.clone()
+            }
+            _ => String::new(),
+        };
         // The namespace lasts as long as its container. Its id must still not find that container.
         let sandbox_id = self.local.task.id.to_hex().chars().rev().collect();
         NetworkSettings {
@@ -209,11 +208,10 @@ impl Instance<'_> {
             protocol: port.protocol.as_str(),
         });
         let mut ports: Vec<Port> = published.collect();
-        let exposed = self
-            .settings
-            .exposed_ports
-            .iter()
-            .filter(|_| is_own && self.settings.network_of.is_empty());
+        if !is_own || !self.settings.network_of.is_empty() {
+            return ports;
+        }
+        let exposed = self.settings.exposed_ports.iter();
         for (private_port, protocol) in exposed.filter_map(|key| port_key(key).ok()) {
             let protocol = protocol.as_str();
             if ports.iter().all(|it| (it.private_port, it.protocol) != (private_port, protocol)) {
@@ -240,9 +238,9 @@ impl Instance<'_> {
 
     /// The ports that the image or the user names, as `80/tcp`. A task also exposes the ports that it publishes.
     pub fn exposed_ports(&self) -> impl Iterator<Item = String> {
-        let published =
-            on_host(&self.local.task.status.ports).filter(|_| self.local.container.is_none());
-        self.settings.exposed_ports.iter().cloned().chain(published.map(key))
+        let published: &[PortConfig] =
+            if self.local.container.is_none() { &self.local.task.status.ports } else { &[] };
+        self.settings.exposed_ports.iter().cloned().chain(on_host(published).map(key))
     }
 }
 

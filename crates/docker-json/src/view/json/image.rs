@@ -102,8 +102,11 @@ fn config(stored: Map<String, Value>, version: u16) -> Map<String, Value> {
     let zero = encode(&Config::default());
     // The labels of a container are never nil; those of an image are.
     let zero = |key: &str| zero.get(key).filter(|it| !it.is_object()).cloned().unwrap_or_default();
-    let keys = CONTAINER_KEYS.into_iter().chain(IMAGE_KEYS).filter(|_| version < 52);
-    let mut config: Map<String, Value> = keys.map(|key| (key.to_owned(), zero(key))).collect();
+    let mut config = Map::new();
+    if version < 52 {
+        let keys = CONTAINER_KEYS.into_iter().chain(IMAGE_KEYS);
+        config.extend(keys.map(|key| (key.to_owned(), zero(key))));
+    }
     config.extend(stored);
     config.retain(|key, _| version < 50 || !CONTAINER_KEYS.contains(&key.as_str()));
     config

@@ -49,8 +49,11 @@ impl Instance<'_> {
     pub fn config(&self, host_name: &str) -> Config {
         let spec = self.spec.clone();
         let notation = &self.notation;
-        let seconds = i64::try_from(spec.stop_grace_period.as_secs()).ok();
-        let seconds = seconds.filter(|_| spec.stop_grace_period < NO_STOP_TIMEOUT).unwrap_or(-1);
+        let seconds = if spec.stop_grace_period < NO_STOP_TIMEOUT {
+            i64::try_from(spec.stop_grace_period.as_secs()).unwrap_or(-1)
+        } else {
+            -1
+        };
         Config {
             hostname: match spec.hostname.as_str() {
                 "" if self.network_mode() == "host" => host_name.to_owned(),

@@ -168,7 +168,10 @@ async fn instances<'a>(client: &Client, all: &'a [LocalTask]) -> Vec<Instance<'a
 
 /// The image that has the defaults of a task's container.
 fn task_image(local: &LocalTask) -> Option<&str> {
-    let spec = local.task.spec().container().filter(|_| local.container.is_none())?;
+    if local.container.is_some() {
+        return None;
+    }
+    let spec = local.task.spec().container()?;
     Some(local.task.image_id().unwrap_or(&spec.image))
 }
 

@@ -23,7 +23,10 @@ pub(super) async fn check(facts: &Facts, client: &Client) -> Vec<Finding> {
 }
 
 async fn unreachable(checked: &NodeFacts, client: &Client) -> Option<Finding> {
-    let node = checked.node.as_ref().filter(|_| checked.check.is_ok())?;
+    if checked.check.is_err() {
+        return None;
+    }
+    let node = checked.node.as_ref()?;
     // A node needs this setting only for an address that it doesn't find on its host.
     let public = node.spec.public_addr?;
     let services = client.services(Consistency::Stale).await.ok()?.value;

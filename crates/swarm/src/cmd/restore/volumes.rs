@@ -143,7 +143,8 @@ async fn restore_one(
         out.note(format_args!("Volume {name} is not restored: {reason}."));
         return Ok(());
     }
-    if let Some(unsaved) = listed.as_ref().filter(|_| planned.source == RestoreSource::EmptyInDrill)
+    if planned.source == RestoreSource::EmptyInDrill
+        && let Some(unsaved) = &listed
     {
         out.warn(format_args!(
             "volume {name} has no backup, so it starts empty in this drill; after a real loss, its \

@@ -105,7 +105,9 @@ async fn ready(
             }
             _ => {}
         }
-        if let Some(target) = target.filter(|_| !why.is_empty()) {
+        if !why.is_empty()
+            && let Some(target) = target
+        {
             let target = client.task(target.as_str(), Consistency::Stale).await?;
             anyhow::ensure!(target.wanted() && target.may_run(), "the task did not start: {why}");
         }
@@ -130,7 +132,7 @@ async fn attend(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<End> {
-    let size = terminal::size().filter(|_| streams.tty);
+    let size = if streams.tty { terminal::size() } else { None };
     let attached = client.attach_to_task(task, streams.interactive, streams.tty, size).await;
     let (output, sender) = attached.context("connect to the task")?;
     let mut session = Session {

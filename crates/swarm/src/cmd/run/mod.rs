@@ -99,7 +99,7 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
     let condition = if args.rm { WaitCondition::Removed } else { WaitCondition::NextExit };
     let end = client.watch_container(id, condition).await?;
     start(client, id).await?;
-    if let Some(size) = terminal::size().filter(|_| tty) {
+    if tty && let Some(size) = terminal::size() {
         // Ignore errors: the container may have ended already.
         let _ = client.change_container(id, ContainerChange::Resize(size)).await;
     }

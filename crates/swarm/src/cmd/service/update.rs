@@ -128,11 +128,12 @@ pub(crate) async fn run(
 /// Whether the flags repeat part of a paused update, so that they would replace the tasks it has not reached.
 /// The command then reports that update's failure.
 fn repeats_paused_update(args: &Update, service: &Service) -> bool {
-    let previous = service.previous_spec().filter(|_| service.is_paused() && !args.force);
-    previous.is_some_and(|previous| {
-        let before = Service { spec: previous.clone(), ..service.clone() };
-        !edited(args.clone(), &before).is_ok_and(|spec| before.runs_alike(&before.spec, &spec))
-    })
+    if !service.is_paused() || args.force {
+        return false;
+    }
+    let Some(previous) = service.previous_spec() else { return false };
+    let before = Service { spec: previous.clone(), ..service.clone() };
+    !edited(args.clone(), &before).is_ok_and(|spec| before.runs_alike(&before.spec, &spec))
 }
 
 /// Fails if `--rollback` is combined with other changes: it restores a complete spec.

@@ -43,8 +43,12 @@ pub(crate) struct Environment {
 
 impl ClientHost for Environment {
     fn variable(&self, name: &str) -> Option<String> {
-        let chosen = self.project_name.clone().filter(|_| name == PROJECT_NAME);
-        chosen.or_else(|| std::env::var(name).ok()).or_else(|| self.dotenv.get(name).cloned())
+        if name == PROJECT_NAME
+            && let Some(chosen) = &self.project_name
+        {
+            return Some(chosen.clone());
+        }
+        std::env::var(name).ok().or_else(|| self.dotenv.get(name).cloned())
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

@@ -102,8 +102,8 @@ impl Plan {
         out: &mut Printer,
     ) -> anyhow::Result<WriteMode> {
         let may_ask = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
-        let question = self.question().filter(|_| may_ask);
-        let refusal = self.refusal().filter(|_| !args.yes && !may_ask);
+        let question = if may_ask { self.question() } else { None };
+        let refusal = if args.yes || may_ask { None } else { self.refusal() };
         out.event(self.event(stack, &[], args.values));
         let has_effect = self.is_change() || self.outcome.planned_revision != 0;
         if has_effect && (question.is_some() || refusal.is_some() || !out.quiet()) {

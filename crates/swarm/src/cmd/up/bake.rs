@@ -90,15 +90,19 @@ pub(super) async fn build(
     let built = async {
         let status = within(BUILD_DEADLINE, bake.status()).await?;
         ensure!(status.success(), "docker buildx built nothing ({status})");
-        for (at, tag) in tags.iter().enumerate().filter(|_| driver == Driver::Engine) {
-            docker(&["save", "--output", &archive(at), tag], BUILD_DEADLINE).await?;
+        if driver == Driver::Engine {
+            for (at, tag) in tags.iter().enumerate() {
+                docker(&["save", "--output", &archive(at), tag], BUILD_DEADLINE).await?;
+            }
         }
         Ok(())
     };
     let built = built.await;
-    for tag in tags.iter().filter(|_| driver == Driver::Engine) {
-        // After a failure, some of the tags do not exist.
-        let _ = docker(&["rmi", tag], CALL_DEADLINE).await;
+    if driver == Driver::Engine {
+        for tag in &tags {
+            // After a failure, some of the tags do not exist.
+            let _ = docker(&["rmi", tag], CALL_DEADLINE).await;
+        }
     }
     built?;
     let mut digests = Digests::new();

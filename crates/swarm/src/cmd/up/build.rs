@@ -80,9 +80,10 @@ pub(super) async fn all(
     for service in &mut stack.services {
         let image = service.spec.image().to_owned();
         let is_chosen = builds.iter().any(|it| it.image == image);
-        let Some(digest) = digests.get(&image).filter(|_| is_chosen) else { continue };
-        pin_build(&mut service.spec, digest);
-        service.spec.set_build_commit(commits.get(&image).cloned().flatten());
+        if is_chosen && let Some(digest) = digests.get(&image) {
+            pin_build(&mut service.spec, digest);
+            service.spec.set_build_commit(commits.get(&image).cloned().flatten());
+        }
     }
     warn_of_missing_tags(&targets, &digests, client, out).await
 }

@@ -99,7 +99,9 @@ pub(super) async fn choose(
             Source::Registry => {}
         }
     }
-    if let Some(build) = missing.first().filter(|_| args.no_build) {
+    if args.no_build
+        && let Some(build) = missing.first()
+    {
         anyhow::bail!(
             "service {}: there is no image {} yet: build it with `swarm up --build`",
             build.service,
@@ -131,7 +133,10 @@ pub(super) async fn choose(
 pub(super) fn request_tag_lookups(stack: &mut Stack, builds: &[Build], pull: Option<Pull>) {
     let tag = |spec: &ServiceSpec| {
         let image = spec.image().parse::<ImageRef>().ok()?;
-        image.tagged_name().filter(|_| image.digest().is_none())
+        if image.digest().is_some() {
+            return None;
+        }
+        image.tagged_name()
     };
     let pulling =
         stack.services.iter().filter(|it| pull.map_or(it.always_pulls, |it| it == Pull::Always));

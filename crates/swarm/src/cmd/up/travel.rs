@@ -255,8 +255,10 @@ impl Packer {
         let source = resolve(Path::new(&mount.source));
         // A project in `/` would own the files of the system.
         let is_below = source != self.folder && self.folder.parent().is_some();
-        let path = source.strip_prefix(&self.folder).ok().filter(|_| is_below);
-        let path = path.ok_or(Reason::Outside)?;
+        if !is_below {
+            return Err(Reason::Outside);
+        }
+        let path = source.strip_prefix(&self.folder).map_err(|_| Reason::Outside)?;
         if Path::new(&mount.source).is_symlink() {
             return Err(Reason::Special(PathBuf::from(&mount.source)));
         }

@@ -53,7 +53,9 @@ pub(super) async fn run(args: &Expire, client: &Client, out: &mut Printer) -> an
     let mut snapshot = args.snapshots.clone();
     let all = out.during("reading the snapshots", client.volume_snapshots(node, name, None)).await;
     let all = all.map_err(|error| target::not_a_backup(&timeline, &snapshot, error))?;
-    if let Some(newest) = all.last().filter(|_| snapshot == "latest") {
+    if snapshot == "latest"
+        && let Some(newest) = all.last()
+    {
         snapshot.clone_from(&newest.id);
     } else if all.iter().all(|it| it.origin != snapshot) {
         let found = client.volume_snapshots(node, name, Some(&snapshot)).await?.pop();
@@ -93,7 +95,10 @@ async fn delete_on_nodes(
         }
         out.line(format_args!("deleted {state}"))?;
     }
-    let gaps = timeline.gaps.iter().filter(|_| only.is_none() && wanted.kind.is_history());
+    if only.is_some() || !wanted.kind.is_history() {
+        return Ok(());
+    }
+    let gaps = timeline.gaps.iter();
     let gaps = gaps.map(|gap| format!("the snapshot may remain on another node: {gap}"));
     crate::cmd::all_done(&Vec::from_iter(gaps))
 }

@@ -171,7 +171,7 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         mountpoint: copies().next().map(|copy| copy.mountpoint.clone()).unwrap_or_default(),
         labels,
         containers: copies().fold(0, |sum, copy| sum.saturating_add(copy.containers)),
-        size: size.filter(|_| !holders.is_empty()),
+        size: if holders.is_empty() { None } else { size },
         ..LocalVolume::default()
     };
     Entry {
@@ -190,9 +190,11 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
 }
 
 fn backup_age(volume: &Volume, now: Timestamp) -> Option<String> {
+    if volume.scope != VolumeScope::Single {
+        return None;
+    }
     let last = volume.activity.last_backup.as_ref();
-    let age = last.map_or_else(|| "never".to_owned(), |it| ago(it.taken_at, now));
-    Some(age).filter(|_| volume.scope == VolumeScope::Single)
+    Some(last.map_or_else(|| "never".to_owned(), |it| ago(it.taken_at, now)))
 }
 
 fn standby_age(cluster: &ClusterVolumes, volume: &Volume, now: Timestamp) -> Option<String> {
@@ -217,7 +219,7 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
     let is_stale = is_stale_copy(&cluster.volumes, node, &volume.name, volume.mark);
     let tracked = cluster.volume(&volume.name);
     let role = copy_role(&cluster.volumes, node, &volume.name, volume.mark);
-    let used = tracked.filter(|_| !is_stale && role.is_none());
+    let used = if is_stale || role.is_some() { None } else { tracked };
     let state = match role {
         Some(CopyRole::Moved) => "moved",
         Some(CopyRole::Standby) => "standby",

@@ -69,9 +69,10 @@ fn rounded(pause: Duration) -> String {
 pub(super) fn failure(wanted: &VolumeOperation, ended: &EndedOperation) -> String {
     let why = ended.outcome.fault.as_ref().map(|it| it.with_advice()).unwrap_or_default();
     let text = format!("{} failed: {why}", subject(wanted));
-    let Some(first) = ended.group().next().filter(|_| wanted.kind == OperationKind::Move) else {
+    if wanted.kind != OperationKind::Move {
         return text;
-    };
+    }
+    let Some(first) = ended.group().next() else { return text };
     let services = BTreeSet::from_iter(ended.group().flat_map(|it| it.services.iter().cloned()));
     let stays = match &Vec::from_iter(services)[..] {
         [] => format!("volume {} stays on {} with its data", wanted.volume, first.hostname),
@@ -111,11 +112,14 @@ pub(super) fn success(
     let has_moved = ended.group().any(|it| !it.volume.activity.moved_from.is_empty());
     let is_restore = wanted.kind == OperationKind::Restore;
     let becomes_history = is_restore && ended.group().any(|it| it.volume.history().is_some());
-    lines.extend(old_host.filter(|_| !has_moved && !becomes_history).map(|host| {
-        format!(
+    if !has_moved
+        && !becomes_history
+        && let Some(host) = old_host
+    {
+        lines.push(format!(
             "the old copy stays on {host} until you remove it: see `swarm volume ls --node {host}`"
-        )
-    }));
+        ));
+    }
     if is_restore && old_host.is_some() {
         lines.push(format!(
             "to undo the restore, run `{}`",

@@ -49,8 +49,11 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         field: "IPAM.Config.Subnet",
         says: "the subnet of the ingress network must not be larger than a /16",
         found: |spec| {
+            if !spec.ingress {
+                return None;
+            }
             let large = |it: &&IpamConfig| it.subnet.is_ipv4() && it.subnet.prefix() < 16;
-            let large = spec.subnets().iter().find(large).filter(|_| spec.ingress)?;
+            let large = spec.subnets().iter().find(large)?;
             Some(large.subnet.to_string())
         },
         breaks: |spec| {

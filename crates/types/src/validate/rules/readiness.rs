@@ -25,7 +25,12 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         field: "TaskTemplate.Networks",
         says: "the label swarm.readiness.command cannot direct traffic on this network: remove the \
                network mode, or for service:NAME put the label on that service",
-        found: |spec| unmanaged_network(spec).filter(|_| has_check(spec)).map(quote_value),
+        found: |spec| {
+            if !has_check(spec) {
+                return None;
+            }
+            unmanaged_network(spec).map(quote_value)
+        },
         breaks: set_label,
     },
     Rule {

@@ -25,7 +25,12 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         field: "TaskTemplate.Networks",
         says: "the proxy cannot reach a service with the label swarm.https on this network: remove \
                the network mode, or for service:NAME put the label on that service",
-        found: |spec| unmanaged_network(spec).filter(|_| spec.is_routed()).map(quote_value),
+        found: |spec| {
+            if !spec.is_routed() {
+                return None;
+            }
+            unmanaged_network(spec).map(quote_value)
+        },
         breaks: |spec| set_label(spec, "shop.example.com"),
     },
     Rule {

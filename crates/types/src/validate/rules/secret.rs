@@ -65,7 +65,12 @@ pub(super) const SECRET_RULES: &[Rule<SecretSpec>] = &[
         id: "secret-templating",
         field: "Templating",
         says: "the only template engine is golang",
-        found: |spec| bad_engine(spec.templating.as_ref().filter(|_| !spec.is_archive())),
+        found: |spec| {
+            if spec.is_archive() {
+                return None;
+            }
+            bad_engine(spec.templating.as_ref())
+        },
         breaks: |spec| spec.templating = Some(driver("jinja")),
     },
 ];

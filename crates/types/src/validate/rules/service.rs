@@ -46,8 +46,11 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         field: "Mode",
         says: "a service with a schedule must have the mode replicated-job or global-job",
         found: |spec| {
+            if spec.mode.is_job() {
+                return None;
+            }
             let schedule = spec.annotations.fields.schedule.as_ref();
-            schedule.filter(|_| !spec.mode.is_job()).map(|schedule| quote_value(&schedule.line))
+            schedule.map(|schedule| quote_value(&schedule.line))
         },
         breaks: |spec| {
             let label = (SCHEDULE_LABEL.to_owned(), "0 3 * * *".to_owned());
@@ -58,7 +61,12 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         id: "job-timeout-mode",
         field: "Mode",
         says: "a service with a job timeout must have the mode replicated-job or global-job",
-        found: |spec| spec.job_timeout().filter(|_| !spec.mode.is_job()).map(format_duration),
+        found: |spec| {
+            if spec.mode.is_job() {
+                return None;
+            }
+            spec.job_timeout().map(format_duration)
+        },
         breaks: |spec| {
             spec.annotations.labels.insert(TIMEOUT_LABEL.to_owned(), "30m".to_owned());
         },

@@ -133,7 +133,9 @@ pub(super) fn next(view: &View, rollout: &Rollout) -> Step {
         return Step::Proceed(None);
     };
     let missing = view.managers().find(|it| it.rank == Rank::UnreachableManager);
-    if let Some(manager) = missing.filter(|_| node.rank != Rank::UnreachableManager) {
+    if node.rank != Rank::UnreachableManager
+        && let Some(manager) = missing
+    {
         return Step::Wait(Obstacle::Unreachable(manager.name.clone()));
     }
     // Work may be stuck because of a node that is not ready.

@@ -159,7 +159,7 @@ impl ProjectArgs {
         let found = found(&start);
         if reads_dotenv && self.files.is_empty() && it.variable(FILE).is_none() {
             // A `.env` can name the compose files. It then also wins over the `.env` beside them.
-            let default = folder(&found).ok().filter(|_| !found.is_empty());
+            let default = if found.is_empty() { None } else { folder(&found).ok() };
             for folder in [Some(&start), default.as_ref()].into_iter().flatten() {
                 // A file without this variable may belong to another program, and have another syntax.
                 if has_text(&it, &folder.join(DOTENV), FILE) {
