@@ -77,7 +77,10 @@ pub(crate) fn service_with_progress(cx: &Context<'_>, it: &mut v1::GetServiceRes
 }
 
 fn stack_of_template(template: &v1::Template) -> String {
-    stack(template.service_annotations.as_ref().filter(|_| template.service.is_some()))
+    if template.service.is_none() {
+        return String::new();
+    }
+    stack(template.service_annotations.as_ref())
 }
 
 pub(crate) fn task(cx: &Context<'_>, it: &mut v1::Task) -> Checked {
@@ -215,8 +218,10 @@ pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) -> Checked {
         pool.histories.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
         pool.holders.retain(|holder| cx.reads(cx.stack_of_volume(&holder.volume)));
     }
-    if let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut()) {
-        host.crashing_containers.retain(|_| cx.reads(""));
+    if !cx.reads("")
+        && let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut())
+    {
+        host.crashing_containers.clear();
     }
     foreign(cx, it)
 }

@@ -195,13 +195,14 @@ impl<'a> Ownership<'a> {
             return Err(self.reserved(&object, user, "has host access"));
         }
         // A container has no grants, and keeps the routes that an admin has written.
-        let is_user = matches!(self.caller.principal, Principal::User(_));
-        for (service, route) in self.state.routes().filter(|_| is_user) {
-            let is_granted = self.caller.rights.has_hostname(&route.host);
-            if !is_granted && is_route_secret(&service.spec, id, annotations) {
-                let host = route.host.as_str();
-                let action = format!("change or use {object}, which protects {host}");
-                return Err(self.caller.deny(action, Grant::Hostnames(host)));
+        if matches!(self.caller.principal, Principal::User(_)) {
+            for (service, route) in self.state.routes() {
+                let is_granted = self.caller.rights.has_hostname(&route.host);
+                if !is_granted && is_route_secret(&service.spec, id, annotations) {
+                    let host = route.host.as_str();
+                    let action = format!("change or use {object}, which protects {host}");
+                    return Err(self.caller.deny(action, Grant::Hostnames(host)));
+                }
             }
         }
         let backup = self.state.cluster().and_then(|it| it.spec.backup.as_ref());

@@ -48,7 +48,8 @@ pub(crate) fn check_write(
     // A later service with that name must be the caller's too.
     let primary = new.task.primary().filter(|it| after.service_by_name(it).is_none());
     // A container cannot receive grants, so it keeps what an admin has written.
-    let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
+    let is_container = matches!(own.caller.principal, Principal::Container(_));
+    let granted = if is_container { old } else { None };
     let has_new_repository = old.is_none_or(|old| repository(old) != repository(new));
     let target = new.task.container().and_then(|it| own.state.task(&it.target_task?));
     Denied::all([
@@ -175,7 +176,7 @@ pub(crate) fn check_enter(own: &Ownership<'_>, task: &Template) -> Result<(), De
     if let Some(service) = task.service.and_then(|id| own.state.service(&id)) {
         check_unreserved(own, &service.spec, "enter")?;
     }
-    let granted = Some(&spec).filter(|_| matches!(own.caller.principal, Principal::Container(_)));
+    let granted = matches!(own.caller.principal, Principal::Container(_)).then_some(&spec);
     check_networks(own, own.state, granted, &spec)
 }
 

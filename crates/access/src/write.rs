@@ -213,7 +213,9 @@ fn check_deployment(own: &Ownership<'_>, after: &Snapshot, new: &Deployment) -> 
         if let Some(target) = &entry.before {
             service::check_rollback_target(own, after, present, target)?;
         }
-        if let Some(spec) = present.filter(|_| entry.action == DeployAction::Remove) {
+        if entry.action == DeployAction::Remove
+            && let Some(spec) = present
+        {
             service::check_removal(own, spec)?;
         }
     }

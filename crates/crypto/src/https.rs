@@ -96,9 +96,12 @@ pub fn issue_internal(root: &KeyPair, names: &[String], now: Timestamp) -> Resul
         let domain = name.rsplit('.').next().unwrap_or_default();
         name.parse::<IpAddr>().is_ok() || INTERNAL_DOMAINS.contains(&domain)
     };
-    let first = names.first().filter(|_| names.iter().all(is_permitted)).ok_or(
-        CaError::BadRequest("the internal root signs only .internal, .localhost and IP addresses"),
-    )?;
+    if names.is_empty() || !names.iter().all(is_permitted) {
+        return Err(CaError::BadRequest(
+            "the internal root signs only .internal, .localhost and IP addresses",
+        ));
+    }
+    let first = &names[0];
     let root = RootCa::from_pem(&root.chain, &root.key)?;
     let key = NodeKey::generate()?;
     let mut params = root.leaf(now, now.after(INTERNAL_LIFETIME))?;

@@ -54,7 +54,7 @@ pub(crate) struct Service {
 impl Service {
     /// The spec from before an import stopped the service; `None` if none did.
     pub(crate) fn spec_before_stop(&self) -> Option<&Spec> {
-        self.previous_spec.as_ref().filter(|_| self.is_stopped())
+        if self.is_stopped() { self.previous_spec.as_ref() } else { None }
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

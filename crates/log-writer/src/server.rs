@@ -155,9 +155,12 @@ impl ServerLink {
     /// Takes the messages of these records. They are sent with [`Self::send`].
     pub(crate) fn take(&mut self, frames: &[u8]) {
         for (record, _) in records(frames) {
+            let Some(line) = self.messages.line(&record) else { continue };
             // If the queue is full, the line is dropped before it is compressed.
-            let line = self.messages.line(&record).filter(|_| self.waiting < MAX_BUFFER_BYTES);
-            for message in line.iter().flat_map(|line| self.messages.encode(&record, line)) {
+            if self.waiting >= MAX_BUFFER_BYTES {
+                continue;
+            }
+            for message in self.messages.encode(&record, &line) {
                 self.waiting += message.len();
                 self.queue.push_back(message);
             }

@@ -164,7 +164,7 @@ impl Writer {
         let pipes = self.inputs.each_ref().map(|input| input.pipe.as_ref().map(File::as_fd));
         let flush = self.flush.as_ref().map(File::as_fd);
         let [stdout, stderr, flush] =
-            [pipes[0], pipes[1], flush].map(|file| file.filter(|_| behind.is_empty()));
+            if behind.is_empty() { [pipes[0], pipes[1], flush] } else { [None; 3] };
         let files = [stdout, stderr, flush, shutdown];
         let mut polled: Vec<PollFd<'_>> =
             files.iter().flatten().map(|file| PollFd::from_borrowed_fd(*file, IN)).collect();

@@ -267,7 +267,10 @@ fn pair(desired: &DesiredTask<'_>, address: Ipv4Addr, mac: Mac, seen: &Task) -> 
         ops.push(Op::CreatePair(mac, desired.mtu.map(|mtu| mtu.max(IPV6_MTU))));
     }
     let created = Link { name: link_of(desired.id), master: seen.bridge, ..Link::default() };
-    let end = seen.port.as_ref().filter(|_| whole).unwrap_or(&created);
+    let end = match &seen.port {
+        Some(end) if whole => end,
+        _ => &created,
+    };
     ops.extend(port(end, seen.bridge, Some((address, mac))));
     let wanted = Ipv4Network::new(address, desired.gateway.prefix()).ok();
     let wrong = seen.addresses.iter().filter(|one| Some(**one) != wanted);
@@ -309,9 +312,10 @@ pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task, ending: Ending)
     }
     let is_locked =
         seen.port.as_ref().is_some_and(|it| it.master == seen.bridge && it.isolated && !it.open);
-    let retires =
-        lease.and_then(Lease::on_bridge).filter(|_| is_locked && ending == Ending::Retire);
-    if let Some((address, mac)) = retires {
+    if is_locked
+        && ending == Ending::Retire
+        && let Some((address, mac)) = lease.and_then(Lease::on_bridge)
+    {
         ops.extend([Op::Unpin(address), Op::Retire(link_of(id), mac)]);
     } else if seen.port.as_ref().is_some_and(|it| !is_retired(it)) {
         ops.push(Op::DeleteLink(link_of(id)));

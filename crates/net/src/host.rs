@@ -289,9 +289,12 @@ impl HostNetwork {
             self.networks.distrust(id);
             self.sync_task(id, &lease)?;
         }
-        let first = links.first().filter(|(network, _)| !network.is_implicit());
-        let first = first.filter(|_| !request.mode.is_bridge());
-        let first = first.map(|(_, address)| IpAddr::V4(*address));
+        let first = match links.first() {
+            Some((network, address)) if !network.is_implicit() && !request.mode.is_bridge() => {
+                Some(IpAddr::V4(*address))
+            }
+            _ => None,
+        };
         Ok(self.attached(netns, first, lease))
     }
 

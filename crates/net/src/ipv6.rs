@@ -60,9 +60,11 @@ pub fn ipv6_subnets() -> Vec<Ipv6Network> {
     let parse = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [address, _, prefix, _, _, link] = words[..] else { return None };
+        if names::is_local_link(link) {
+            return None;
+        }
         let address = Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?);
-        let subnet = Ipv6Network::new(address, u8::from_str_radix(prefix, 16).ok()?).ok();
-        subnet.filter(|_| !names::is_local_link(link))
+        Ipv6Network::new(address, u8::from_str_radix(prefix, 16).ok()?).ok()
     };
     let all = fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
     all.lines().filter_map(parse).collect()
@@ -115,7 +117,7 @@ fn on_bridge(address: Ipv4Addr, gateway: Ipv4Network) -> Ipv6Network {
 /// All links of a network but the one with the IPv4 address `own`.
 fn neighbours(network: &ClusterNetwork, own: Ipv4Addr) -> Neighbours {
     let tasks = network.endpoints.iter().filter_map(|(address, it)| Some((it.ipv6?, *address)));
-    let host = network.ipv6_gateway.filter(|_| network.is_local());
+    let host = if network.is_local() { network.ipv6_gateway } else { None };
     let all = tasks.chain(host.map(|gateway| (gateway.ip(), network.gateway)));
     let others = all.filter(|(_, address)| *address != own);
     others.map(|(ipv6, address)| (ipv6, network.mac(address).0)).collect()
@@ -169,7 +171,10 @@ pub(crate) fn sync_task(
         let address = Ipv6Network::new(address, subnet.prefix()).map_err(io::Error::other)?;
         sync_link(route, &lease.link(place), address, &neighbours(network, own.address))?;
     }
-    let Some(own) = lease.address.filter(|_| is_routed(lease, networks)) else { return Ok(()) };
+    let Some(own) = lease.address else { return Ok(()) };
+    if !is_routed(lease, networks) {
+        return Ok(());
+    }
     let name = lease.link(networks.len());
     let router = gateway.ip();
     let bridge = Neighbours::from([(counterpart(router), mac::of(router))]);
@@ -189,8 +194,9 @@ pub(crate) fn sync_local_link(
     name: &str,
     network: &ClusterNetwork,
 ) -> io::Result<()> {
-    let Some(own) = network.ipv6_gateway.filter(|_| !is_switched_off()) else {
-        return switch(name, false).map(drop);
+    let own = match network.ipv6_gateway {
+        Some(own) if !is_switched_off() => own,
+        _ => return switch(name, false).map(drop),
     };
     let Some(link) = sync_link(host, name, own, &neighbours(network, network.gateway))? else {
         return Ok(());

@@ -38,7 +38,7 @@ impl FromStr for MacAddress {
     fn from_str(text: &str) -> Result<Self, InvalidMac> {
         let byte = |part: &str| {
             let is_hex = part.len() == 2 && part.bytes().all(|digit| digit.is_ascii_hexdigit());
-            u8::from_str_radix(part, 16).ok().filter(|_| is_hex)
+            if is_hex { u8::from_str_radix(part, 16).ok() } else { None }
         };
         let bytes: Option<Vec<u8>> = text.split([':', '-']).map(byte).collect();
         let bytes = bytes.and_then(|bytes| <[u8; 6]>::try_from(bytes).ok());

@@ -104,8 +104,10 @@ impl HostNetwork {
 
     /// Restores the rules for published ports. Until then the kernel resets connections to them.
     pub(crate) fn repair_published(&self) -> Result<(), NetError> {
-        let is_there = self.namespaces.join(names::ingress()).exists();
-        let Some((_, mesh)) = self.mesh().filter(|_| is_there) else { return Ok(()) };
+        if !self.namespaces.join(names::ingress()).exists() {
+            return Ok(());
+        }
+        let Some((_, mesh)) = self.mesh() else { return Ok(()) };
         let bridge = mesh::GatewayBridge { name: self.bridge(), subnet: self.subnet() };
         self.with(|kernel| mesh::sync_host(kernel, &mesh, bridge))
     }

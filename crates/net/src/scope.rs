@@ -143,8 +143,10 @@ impl Stale {
 
     /// The search in the namespace of a task with these peers; `None` if they are not known.
     pub(crate) fn search(&self, peers: Option<&[Peer]>) -> Search {
-        let has_all = self.unlisted.is_empty() && self.entrances.is_empty();
-        let Some(peers) = peers.filter(|_| has_all) else { return Search::Table };
+        if !self.unlisted.is_empty() || !self.entrances.is_empty() {
+            return Search::Table;
+        }
+        let Some(peers) = peers else { return Search::Table };
         let search = |&(address, protocol): &Peer| {
             if self.has_ended(address) {
                 if protocol == TCP && !self.is_in(&self.lost, address) {

@@ -118,7 +118,8 @@ pub(crate) async fn check_volumes(
     let copies = runtime.reported_volumes().await.map_err(NodeError::VolumesUnknown)?;
     let mut names: Vec<String> =
         copies.into_iter().filter(may_be_current).map(|copy| copy.name).collect();
-    if let Some(parts) = parts.filter(|_| !names.is_empty())
+    if !names.is_empty()
+        && let Some(parts) = parts
         && let Ok(Ok(current)) =
             timeout(VOLUMES_TIMEOUT, parts.view.parts.volumes.current_copies()).await
     {

@@ -156,8 +156,11 @@ impl NetworkSettings {
     fn ingress(&self) -> Option<Ipv4Network> {
         let pool = *self.pools.first()?;
         let prefix = if pool.prefix() < INGRESS_SIZE { INGRESS_SIZE } else { self.subnet_size };
-        let usual = Ipv4Network::new_checked([10, 255, 0, 0].into(), INGRESS_SIZE);
-        let usual = usual.filter(|_| self.pools == Self::default().pools);
+        let usual = if self.pools == Self::default().pools {
+            Ipv4Network::new_checked([10, 255, 0, 0].into(), INGRESS_SIZE)
+        } else {
+            None
+        };
         let end = u32::from(pool.broadcast());
         let count = 1_u32 << (prefix - pool.prefix());
         let subnet = |index: u32| {

@@ -267,8 +267,9 @@ mod tests {
             Part::Worker { advertise: Some(advertise), managers: Vec::new() },
             Part::Worker { advertise: None, managers },
         ] {
-            let data_path = loopback.clone().filter(|_| part.role() == NodeRole::Worker);
-            let listen = Some(advertise).filter(|_| part.role() == NodeRole::Worker);
+            let is_worker = part.role() == NodeRole::Worker;
+            let data_path = if is_worker { loopback.clone() } else { None };
+            let listen = is_worker.then_some(advertise);
             let node = ids.draw();
             let cluster = ids.draw();
             let is_drill = part.managers().is_empty();

@@ -53,9 +53,12 @@ pub(crate) async fn prepare(
         requested => Some(advertise::choose(requested, listened, &interfaces)?),
     };
     let data_path = DataPath::choose(&addresses.data_path, &interfaces)?.or(before.data_path);
-    let manager = match joining.token.as_ref().filter(|_| expired_for.is_some()) {
-        Some(token) => renewal::renew_with_token(&joining.remotes, token, &identity.files).await?,
-        None => joining.find_manager(&own).await?,
+    let manager = if expired_for.is_some()
+        && let Some(token) = &joining.token
+    {
+        renewal::renew_with_token(&joining.remotes, token, &identity.files).await?
+    } else {
+        joining.find_manager(&own).await?
     };
     // Only after the handshake, which would have failed if this host's clock were wrong.
     if joining.token.is_none() && expired_for.is_some_and(|age| age > EXPIRED_CERT_GRACE) {

@@ -103,7 +103,9 @@ impl Tally {
         let subvolume = &File::open(path)?;
         let tree = btrfs::info(subvolume)?.id;
         let mut next = Some(Key::default());
-        while let Some(from) = next.filter(|_| Instant::now() < self.deadline) {
+        while let Some(from) = next
+            && Instant::now() < self.deadline
+        {
             next = btrfs::search(subvolume, tree, from, since, |key, data| self.count(key, data))?;
         }
         Ok(())

@@ -93,7 +93,8 @@ pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
         let known = Change::try_from(v1::Change::decode(known.as_slice()).ok()?).ok();
         match change {
             Change::Origin(_) => changes.extend(known),
-            _ => changes.push(known.filter(|_| is_report(change))?),
+            _ if is_report(change) => changes.push(known?),
+            _ => return None,
         }
     }
     if is_same {

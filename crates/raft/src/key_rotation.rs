@@ -49,7 +49,10 @@ impl Raft {
         loop {
             let purged = log.changed();
             // Not only up to `last`: an entry of an earlier term may have replaced it.
-            let Some(to) = known.filter(|_| log.floor() < last) else { break };
+            if log.floor() >= last {
+                break;
+            }
+            let Some(to) = known else { break };
             let requested = self.0.raft.trigger().purge_log(snapshots.droppable(to.index)).await;
             requested.map_err(|error| self.0.stopped_by(&error))?;
             // The next round checks the result.

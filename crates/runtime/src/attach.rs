@@ -248,7 +248,7 @@ impl Attached {
             }
         }
         let is_mark = live::head(&self.buffer).is_some_and(|(content, _)| content == Content::Mark);
-        let time = self.buffer[HEAD..].first_chunk::<TIME>().filter(|_| is_mark);
+        let time = if is_mark { self.buffer[HEAD..].first_chunk::<TIME>() } else { None };
         let at = time.and_then(|time| u64::try_from(i64::from_le_bytes(*time)).ok());
         self.since = at.map(|at| UNIX_EPOCH + Duration::from_nanos(at));
     }

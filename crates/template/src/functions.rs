@@ -215,9 +215,9 @@ fn len(value: &Value) -> Result<usize, String> {
 /// A key that a map does not have gives the empty text, as with Go's maps of texts.
 fn index(value: &Value, key: &Value) -> Result<Value, String> {
     match (value, key) {
+        (Value::Object(_), Value::String(key)) if key == crate::UNSET => Ok("".into()),
         (Value::Object(fields), Value::String(key)) => {
-            let found = fields.get(key).filter(|_| key != crate::UNSET);
-            Ok(found.cloned().unwrap_or_else(|| "".into()))
+            Ok(fields.get(key).cloned().unwrap_or_else(|| "".into()))
         }
         (Value::Array(items), Value::Number(_)) => {
             let found = items.get(whole(key)?).cloned();

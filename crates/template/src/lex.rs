@@ -107,7 +107,7 @@ impl<'a> Words<'a> {
         loop {
             let bare = self.rest.trim_start_matches(is_blank);
             let apart = bare.len() != self.rest.len();
-            if let Some(rest) = bare.strip_prefix("-}}").filter(|_| apart) {
+            if apart && let Some(rest) = bare.strip_prefix("-}}") {
                 return Ok((words, After { rest, trimmed: true, comment: false }));
             }
             if let Some(rest) = bare.strip_prefix("}}") {

@@ -32,8 +32,11 @@ impl Display for VisibleJson<'_> {
 
 /// Looks up a visible or hidden field of an object.
 pub(crate) fn field<'v>(of: &'v Value, name: &str) -> Option<&'v Value> {
+    if name == UNSET {
+        return None;
+    }
     let fields = of.as_object()?;
-    fields.get(name).or_else(|| fields.get(UNSET)?.get(name)).filter(|_| name != UNSET)
+    fields.get(name).or_else(|| fields.get(UNSET)?.get(name))
 }
 
 /// Names of all fields of an object, in order.

@@ -94,7 +94,10 @@ fn writable_inode(pid: &str, line: &str, device: u64) -> Option<u64> {
     let link = format!("/proc/{pid}/map_files/{:x}-{:x}", hex(start)?, hex(end)?);
     let is_read_only = !mode.contains('w')
         && fs::symlink_metadata(link).is_ok_and(|link| link.permissions().readonly());
-    fields.next().filter(|_| !is_read_only)?.parse().ok()
+    if is_read_only {
+        return None;
+    }
+    fields.next()?.parse().ok()
 }
 
 impl Cgroup {

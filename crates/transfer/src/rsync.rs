@@ -192,7 +192,9 @@ impl Sender {
         let mut command = pass.shell(sandbox, SENDER)?;
         command.args(pass.arguments()).args([REMOTE_SHELL, "--blocking-io"]);
         command.args(["--info=progress2", "--no-human-readable"]);
-        if let Some(rate) = self.rate_limit.filter(|_| pass.is_live()) {
+        if pass.is_live()
+            && let Some(rate) = self.rate_limit
+        {
             command.arg(format!("--bwlimit={}", rate.div_ceil(1024)));
         }
         if let Some(list) = list {

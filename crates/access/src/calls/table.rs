@@ -357,7 +357,9 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Attachments/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListAttachmentsResponse| {
-            it.attachments.retain(|_| cx.reads(""))
+            if !cx.reads("") {
+                it.attachments.clear();
+            }
         })),
     Call::new("Attachments/Attach", Admin)
         .audit(audit::attach_network),
@@ -366,7 +368,9 @@ pub static CALLS: &[Call] = &[
     // Images. Nodes start the image that has a tag, so only admins give tags.
     Call::new("Images/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListImagesResponse| {
-            it.images.retain(|_| cx.reads("") || cx.caller.rights.role == Deployer);
+            if !cx.reads("") && cx.caller.rights.role != Deployer {
+                it.images.clear();
+            }
             answers::foreign(cx, it)
         })),
     Call::new("Images/Inspect", Viewer)

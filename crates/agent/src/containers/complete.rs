@@ -94,7 +94,8 @@ impl Containers {
         }
         // Without the label, an inherited socket of the API would have an admin's rights.
         // A task can have its role from a label of its service.
-        let own = theirs.labels.get(container_api::LABEL).filter(|_| other.service().is_none());
+        let own =
+            if other.service().is_none() { theirs.labels.get(container_api::LABEL) } else { None };
         if let Some(role) = own.map(String::as_str).or(theirs.api_role.map(|_| "read")) {
             spec.labels.entry(container_api::LABEL.to_owned()).or_insert_with(|| role.to_owned());
         }

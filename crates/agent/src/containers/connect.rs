@@ -143,7 +143,7 @@ impl Owner {
                 let own = attachment.addresses.first();
                 let address = own.map(IpNetwork::ip);
                 let prefix = own.map_or(0, IpNetwork::prefix);
-                let chosen = chosen.filter(|_| networks.is_local(id));
+                let chosen = if networks.is_local(id) { chosen } else { None };
                 (Some(id), address, prefix, networks.gateway_of(id, IpAddr::is_ipv4), chosen)
             };
             let Some(IpAddr::V4(address)) = address else { continue };

@@ -501,7 +501,7 @@ impl Containers {
             let last = if seen.exits > before { seen.exit_code } else { 0 };
             let exit_code = status.container.and_then(|it| it.exit_code).or(Some(last));
             // As in Docker, the removal clears the error. `docker run --rm` would print it again.
-            let fault = status.fault.filter(|_| condition != Condition::Removed);
+            let fault = if condition == Condition::Removed { None } else { status.fault };
             let error = fault.map(|it| Fault::from(it).with_advice()).unwrap_or_default();
             WaitResponse { exit_code, error }
         })

@@ -391,7 +391,9 @@ impl Owner {
             // The health of an earlier run says nothing of this one.
             let runs = matches!(phase, Phase::Running | Phase::Paused);
             let goes_on = view.container.started_at_ns == started && runs;
-            view.health = view.health.take().filter(|_| goes_on);
+            if !goes_on {
+                view.health = None;
+            }
             view.exits = self.live.exits;
             view.exit_code = self.record.exit_code;
             view.failed_starts = self.live.failed_starts;

@@ -72,8 +72,12 @@ impl Peer {
 /// The container with this name, or else the only one with this id prefix.
 pub(super) fn find<'a>(peers: &'a Peers, wanted: &str) -> Option<(&'a TaskId, &'a Peer)> {
     peers.iter().find(|(_, peer)| peer.name() == wanted).or_else(|| {
+        if wanted.is_empty() {
+            return None;
+        }
         let mut found = peers.iter().filter(|(id, _)| id.to_hex().starts_with(wanted));
-        found.next().filter(|_| !wanted.is_empty() && found.next().is_none())
+        let first = found.next()?;
+        found.next().is_none().then_some(first)
     })
 }
 

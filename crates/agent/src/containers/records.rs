@@ -22,10 +22,11 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         record.settings.clone().unwrap_or_default();
     let mut ports: Vec<PortConfig> =
         ports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
-    let exposed = exposed_ports.iter().filter(|_| publish_all).filter_map(|key| port_key(key).ok());
-    for (target, protocol) in exposed {
-        if ports.iter().all(|it| (it.target, it.protocol) != (target, protocol)) {
-            ports.push(PortConfig { target, protocol, ..PortConfig::default() });
+    if publish_all {
+        for (target, protocol) in exposed_ports.iter().filter_map(|key| port_key(key).ok()) {
+            if ports.iter().all(|it| (it.target, it.protocol) != (target, protocol)) {
+                ports.push(PortConfig { target, protocol, ..PortConfig::default() });
+            }
         }
     }
     for port in &mut ports {

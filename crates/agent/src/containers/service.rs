@@ -229,7 +229,9 @@ impl Containers {
 impl Session {
     /// The next answer; `None` when the container has ended and everything was sent.
     async fn next(mut self) -> Option<(Result<v1::AttachResponse, Status>, Self)> {
-        while let Some(log) = self.log.as_mut().filter(|_| self.ready.is_empty()) {
+        while self.ready.is_empty()
+            && let Some(log) = &mut self.log
+        {
             match log.next().await {
                 Ok(Some(lines)) => self.ready.extend(lines.into_iter().map(line)),
                 Ok(None) => self.log = None,

@@ -125,7 +125,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         mounts: mounts::of(spec, &task.volumes, &fill)?,
         sysctls,
         ulimits: spec.ulimits.clone(),
-        log_origin: log_origin(task, spec).filter(|_| log != Log::None),
+        log_origin: if log == Log::None { None } else { log_origin(task, spec) },
         log,
         log_server,
         ..ContainerConfig::default()
@@ -136,7 +136,10 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
 /// secrets, which the viewers of the stack must not find later. A fork's output may show its source's data,
 /// and once the task is gone, no record says that a reader needs rights to the source.
 fn log_origin(task: &Task, spec: &ContainerSpec) -> Option<LogOrigin> {
-    let service_id = task.service().filter(|_| !spec.attached && spec.target_task.is_none())?;
+    if spec.attached || spec.target_task.is_some() {
+        return None;
+    }
+    let service_id = task.service()?;
     let service = &task.template.service_annotations;
     if service.fields.fork.is_some() {
         return None;

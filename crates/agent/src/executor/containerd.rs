@@ -93,7 +93,9 @@ impl Containerd {
         if task.desired < TaskState::Running {
             request.ports.retain(|port| port.published == 0);
         }
-        if let Some(networks) = self.networks.as_ref().filter(|_| task.template.is_proxy()) {
+        if task.template.is_proxy()
+            && let Some(networks) = &self.networks
+        {
             request.ports = networks.proxy_ports(request.ports);
         }
         let mut names = resolv::resolver(task);
@@ -231,7 +233,9 @@ impl Containerd {
         }
         config.files.retain(|file| payloads.iter().all(|it| it.target != file.target));
         config.files.extend(payloads);
-        if let Some(networks) = self.networks.as_ref().filter(|_| task.template.is_proxy()) {
+        if task.template.is_proxy()
+            && let Some(networks) = &self.networks
+        {
             config.files.extend(networks.proxy_folders()?);
         }
         let attached = connected.map(|it| it.attached);
@@ -245,7 +249,9 @@ impl Containerd {
         let image_id = image_id.map_err(|error| read("prepare", error))?;
         let image = self.runtime.image_config_of(task.id.as_str()).await;
         let image = image.map_err(|error| read("prepare", error))?;
-        if let Some(volumes) = self.volumes.as_ref().filter(|_| spec.attached) {
+        if spec.attached
+            && let Some(volumes) = &self.volumes
+        {
             volumes.refuse_second_server(task, &image).await?;
         }
         let image = image.metadata();
@@ -384,7 +390,9 @@ impl Executor for Containerd {
 
     async fn release(&self, task: &Task, exit: Exit) -> Result<(), ExecError> {
         self.free(task.id).await?;
-        if let Some(volumes) = self.volumes.as_ref().filter(|_| exit.code != 0) {
+        if exit.code != 0
+            && let Some(volumes) = &self.volumes
+        {
             volumes.after_failure(task).await;
         }
         Ok(())
@@ -411,7 +419,7 @@ impl Executor for Containerd {
         self.stops.announce(task.id, task.spec().stop_time());
         // A sidecar serves at the addresses of its primary.
         let is_reached = !task.networks.is_empty() || task.spec().shares_network();
-        if let Some(networks) = self.networks.as_ref().filter(|_| is_reached) {
+        if is_reached && let Some(networks) = &self.networks {
             networks.deregistered(task.meta.decided_version).await;
         }
         let delay = task.spec().container().map(|spec| spec.shutdown_delay);

@@ -44,7 +44,8 @@ pub(crate) async fn fetch_image(
     };
     info!(image, "pulls");
     let Err(error) = runtime.pull(image, &auth, |_| {}).await else { return Ok(image.to_owned()) };
-    if let Some(peers) = peers.filter(|_| !image.contains('@'))
+    if let Some(peers) = peers
+        && !image.contains('@')
         && matches!(error, Error::Registry(_))
         && let Copied::As(name) = peers.copy(runtime, image, &auth, Sources::Any).await
     {

@@ -255,7 +255,8 @@ impl ExecError {
             Self::HostShutdown => TaskFault::HostShutdown,
             Self::Unattended => TaskFault::ClientGone,
             Self::Failed { verb, .. } => {
-                match StartFailure::parse(&output.0).filter(|_| *verb == START) {
+                let failure = if *verb == START { StartFailure::parse(&output.0) } else { None };
+                match failure {
                     Some(StartFailure::NotFound) => TaskFault::CommandNotFound { output },
                     Some(StartFailure::NotExecutable) => TaskFault::CommandNotExecutable { output },
                     None => TaskFault::StepFailed { step: (*verb).to_owned(), output },

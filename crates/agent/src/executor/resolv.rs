@@ -147,18 +147,18 @@ fn refresh(dir: &Path, host: &HostResolv) -> io::Result<()> {
 /// Passes changes of the host's file on to the resolver and to the containers whose directories are
 /// in `parents`. Runs until it is dropped.
 pub(crate) async fn follow(networks: Networks, parents: [PathBuf; 2]) {
-    let mut before = [None, None];
+    let mut before: [Option<HostResolv>; 2] = [None, None];
     loop {
-        let host = Some(HostResolv::read());
+        let host = HostResolv::read();
         // Each text is applied twice. A container that was being made during the first pass may have
         // got the earlier text.
-        if let Some(text) = host.as_ref().filter(|_| before.iter().any(|it| *it != host)) {
-            if let Err(error) = networks.set_host_servers(&text.servers()) {
+        if before.iter().any(|earlier| earlier.as_ref() != Some(&host)) {
+            if let Err(error) = networks.set_host_servers(&host.servers()) {
                 warn!(%error, "containers keep the earlier name servers of the host");
             }
             let dirs = parents.iter().flat_map(fs::read_dir).flatten().flatten();
             for dir in dirs.map(|entry| entry.path()) {
-                match refresh(&dir, text) {
+                match refresh(&dir, &host) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         warn!(dir = %dir.display(), %error, "cannot update resolv.conf");
                     }
@@ -166,7 +166,7 @@ pub(crate) async fn follow(networks: Networks, parents: [PathBuf; 2]) {
                 }
             }
         }
-        before = [before[1].take(), host];
+        before = [before[1].take(), Some(host)];
         sleep(INTERVAL).await;
     }
 }

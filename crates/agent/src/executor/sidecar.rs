@@ -80,16 +80,13 @@ impl Containerd {
     pub(super) async fn watch_primary(&self, task: &Task) -> Result<(), ExecError> {
         let Some(primary) = primary_of(task)? else { return Ok(()) };
         let pid = self.pid(primary).await?.ok_or_else(|| waits_for(primary))?;
-        match self
-            .networks
-            .as_ref()
-            .filter(|_| task.spec().shares_network() && !task.outlives_primary)
+        if task.spec().shares_network()
+            && !task.outlives_primary
+            && let Some(networks) = &self.networks
         {
-            Some(networks) => {
-                networks.arm_kill_switch(primary, pid).map_err(local("watch the primary of"))
-            }
-            None => Ok(()),
+            networks.arm_kill_switch(primary, pid).map_err(local("watch the primary of"))?;
         }
+        Ok(())
     }
 
     /// Delays the report of a sidecar that has failed together with its primary. Managers that saw only

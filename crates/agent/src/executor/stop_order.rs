@@ -77,7 +77,11 @@ impl Containerd {
     pub(super) async fn await_turn(&self, task: &Task) {
         let sidecars = self.sidecars(task.id).into_iter().filter(|it| !self.outlives(*it, task.id));
         let mut earlier = Vec::from_iter(sidecars.map(|it| (it, ORDER_TIMEOUT)));
-        earlier.extend(task.primary.filter(|_| task.outlives_primary).map(|it| (it, ORDER_LAG)));
+        if task.outlives_primary
+            && let Some(primary) = task.primary
+        {
+            earlier.push((primary, ORDER_LAG));
+        }
         let grace = task.spec().stop_time();
         let extend = |time: Duration| self.stops.announce(task.id, time.saturating_add(grace));
         for (other, notice) in earlier {

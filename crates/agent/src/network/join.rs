@@ -180,8 +180,10 @@ impl Networks {
     /// The host's address of an IP version on a local network that is not internal.
     pub(crate) fn gateway_of(&self, id: NetworkId, version: fn(&IpAddr) -> bool) -> Option<IpAddr> {
         let (network, _) = self.shared.local.find(id.as_str())?;
-        let gateway = network.ipam.iter().filter_map(|it| it.gateway).find(version);
-        gateway.filter(|_| !network.spec.internal)
+        if network.spec.internal {
+            return None;
+        }
+        network.ipam.iter().filter_map(|it| it.gateway).find(version)
     }
 
     /// Releases the addresses of a container on all networks but `retained`.

@@ -351,7 +351,10 @@ fn learn(
     store: &Store,
 ) {
     let node = streams::node(&mut message).map(Box::new);
-    let own = node.as_ref().filter(|_| managers.has_own()).map(|node| field::put_id(node.id));
+    let own = match &node {
+        Some(node) if managers.has_own() => Some(field::put_id(node.id)),
+        _ => None,
+    };
     let others = message.managers.into_iter().filter(|manager| Some(&manager.node) != own.as_ref());
     let known = others.map(|manager| manager.addr);
     let mut known: Vec<String> = known.filter(|addr| !addr.is_empty()).collect();

@@ -18,8 +18,10 @@ pub(super) enum Stage {
 impl Stage {
     pub(super) fn of(task: &Task) -> Self {
         // The container of an attachment belongs to another program.
-        let container = task.status.container.as_ref().filter(|_| task.service().is_some());
-        match (container, task.status.state) {
+        if task.service().is_none() {
+            return Self::Absent;
+        }
+        match (&task.status.container, task.status.state) {
             (None, _) => Self::Absent,
             (_, state) if state.is_terminal() => Self::Ended,
             _ if task.status.has_process() => Self::Started,
@@ -32,9 +34,10 @@ impl LocalTasks {
     /// Publishes the stages that the container of `task` has passed since `before`.
     pub(super) fn advanced(&self, before: Stage, task: &Task) {
         let now = Stage::of(task);
-        let Some(container) = task.status.container.as_ref().filter(|_| before < now) else {
+        if now <= before {
             return;
-        };
+        }
+        let Some(container) = &task.status.container else { return };
         let has_run = now == Stage::Started || container.exit_code.is_some();
         if before == Stage::Absent {
             self.events.publish(events::state(task, "create"));

@@ -244,9 +244,10 @@ impl Table {
         }
         let mut stored = StoredState::default();
         for (name, (chunks, found, clear)) in records {
-            let known = Name::read(&name).filter(|_| chunks == found);
-            let known =
-                known.ok_or_else(|| damaged(&self.dir, "an incomplete or unknown record"))?;
+            let known = match Name::read(&name) {
+                Some(known) if chunks == found => known,
+                _ => return Err(damaged(&self.dir, "an incomplete or unknown record")),
+            };
             decode(known, &clear, &mut stored).map_err(|why| damaged(&self.dir, why))?;
         }
         // Drop the last status of a task that was removed while the status was being written.

@@ -28,7 +28,10 @@ const MAX_LISTED: usize = 8;
 
 /// The port that a task without a health check must open; `None` unless the task is routed and starting.
 pub(super) fn awaited(task: &Task, status: &TaskStatus) -> Option<u16> {
-    let container = status.container.as_ref().filter(|_| status.state == TaskState::Starting)?;
+    if status.state != TaskState::Starting {
+        return None;
+    }
+    let container = status.container.as_ref()?;
     let route = task.template.service_annotations.fields.routes.first()?;
     route.port.or_else(|| route.port_among(&container.image.as_ref()?.ports).ok())
 }

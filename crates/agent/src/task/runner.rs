@@ -206,8 +206,9 @@ impl<E: Executor> Runner<E> {
     ) -> Option<Done> {
         let mut checking = pin!(self.check_readiness(work, targets.clone()));
         let mut doing = pin!(self.perform(work));
-        let limit = self.life.lease.filter(|_| !self.life.disconnected).unwrap_or_default();
-        let is_leased = !limit.is_zero() && !self.status.state.is_terminal();
+        let limit = self.life.lease.unwrap_or_default();
+        let is_leased =
+            !limit.is_zero() && !self.life.disconnected && !self.status.state.is_terminal();
         loop {
             tokio::select! {
                 biased;
@@ -376,7 +377,9 @@ impl<E: Executor> Runner<E> {
     async fn watch(&self, task: &Task) -> Result<Seen, ExecError> {
         let check = self.executor.check(task).await?;
         self.adoption.done(self.task);
-        if let Some(port) = port::awaited(task, &self.status).filter(|_| check.is_none()) {
+        if check.is_none()
+            && let Some(port) = port::awaited(task, &self.status)
+        {
             return port::until_changed(&*self.executor, task, port, &self.status, self.age())
                 .await;
         }

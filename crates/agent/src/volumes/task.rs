@@ -72,7 +72,10 @@ impl NodeVolumes {
                 None => unknown.push(path),
             }
         }
-        let Some(first) = unknown.first().cloned().filter(|_| keeps_new) else { return Ok(()) };
+        if !keeps_new {
+            return Ok(());
+        }
+        let Some(first) = unknown.first().cloned() else { return Ok(()) };
         let reported = async {
             let SessionClient { mut client, id: session_id, epoch } = self.session()?;
             let task = field::put_id(task.id);
@@ -162,7 +165,9 @@ impl NodeVolumes {
             warn!(error = status.message(), "cannot report the volumes");
         }
         let pool = self.runtime.pool_report().unwrap_or_default();
-        if let Some(cause) = pool.fault.filter(|_| pool.unavailable.iter().any(|it| it == name)) {
+        if let Some(cause) = pool.fault
+            && pool.unavailable.iter().any(|it| it == name)
+        {
             return Err(without_pool(name, Box::new(cause)));
         }
         Err(ExecError::Refused(TaskFault::VolumeCopyMissing { volume: name.to_owned() }))

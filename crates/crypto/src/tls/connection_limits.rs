@@ -97,8 +97,8 @@ impl OpenConnections {
     /// The oldest connection of a client, if it has that many.
     fn surplus_of(&self, client: ClientKey, max: usize) -> Option<u64> {
         let mut own = self.connections.iter().filter(|(_, (of, _))| *of == client);
-        let oldest = own.next().map(|(number, _)| *number);
-        oldest.filter(|_| own.count() + 1 >= max)
+        let (oldest, _) = own.next()?;
+        (own.count() + 1 >= max).then_some(*oldest)
     }
 
     /// The oldest slot of the client that has the most. Each login of a CI job has another key, so all keys

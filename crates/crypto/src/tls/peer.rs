@@ -111,7 +111,7 @@ impl Connection {
     ) -> io::Result<Self> {
         let presented = stream.get_ref().1.peer_certificates();
         let user = presented.and_then(<[_]>::first).and_then(|it| UserCertificate::from_der(it));
-        let peer = Peer::of(addr, presented.filter(|_| user.is_none()))?;
+        let peer = Peer::of(addr, if user.is_some() { None } else { presented })?;
         if protocol == Protocol::Docker && user.is_none() {
             return Err(io::Error::other("the Docker API needs the certificate of a user"));
         }
@@ -194,7 +194,9 @@ impl AsyncRead for Connection {
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(cx, buf);
-        if let Some(visit) = this.visit.as_mut().filter(|_| buf.filled().len() > before) {
+        if buf.filled().len() > before
+            && let Some(visit) = &mut this.visit
+        {
             visit.note_first_byte();
             // The deadline was moved: have it wake this task.
             let _ = visit.over.as_mut().poll(cx);

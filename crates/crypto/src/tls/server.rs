@@ -166,7 +166,7 @@ where
     async fn next(&mut self) -> C {
         loop {
             let is_full = self.running.len() >= MAX_CONCURRENT_HANDSHAKES;
-            let oldest = self.running.first_key_value().filter(|_| is_full);
+            let oldest = if is_full { self.running.first_key_value() } else { None };
             let free_at = oldest.zip(self.succeeded_at).map(|((_, (began, _)), succeeded_at)| {
                 (*began + HANDSHAKE_GRACE).min(succeeded_at + PROGRESS_WINDOW)
             });

@@ -345,7 +345,9 @@ fn as_given(network: &mut NetworkSpec, given: Option<&listed::NetworkSpec>) {
     network.driver.options.remove(VXLAN_IDS);
     let is_chosen = given.is_some_and(|given| given.ipam_options.configs.is_empty());
     if let Some(ipam) = &mut network.ipam {
-        ipam.configs.retain(|_| !is_chosen);
+        if is_chosen {
+            ipam.configs.clear();
+        }
         for config in &mut ipam.configs {
             config.gateway = config.gateway.filter(|it| Some(*it) != first_address(config));
         }

@@ -106,8 +106,8 @@ impl Import {
             spec.task.placement.constraints.iter().any(|it| it.replace(' ', "") == *needed);
         // Only volumes have these options.
         let lacks_scope = |mount: &Mount| {
-            let options = mount.volume.as_ref().filter(|_| !mount.source.is_empty());
-            options.is_some_and(|it| !it.labels.contains_key(SCOPE_LABEL))
+            let Some(options) = &mount.volume else { return false };
+            !mount.source.is_empty() && !options.labels.contains_key(SCOPE_LABEL)
         };
         (!is_present && spec.task.container()?.mounts.iter().any(lacks_scope))
             .then_some(needed.as_str())

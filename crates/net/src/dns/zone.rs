@@ -96,8 +96,10 @@ impl Zone {
                 add(&mut self.containers, name, stack, addresses);
             }
             let service = endpoint.service.as_ref().and_then(|id| network.services.get(id));
-            let awaiting = endpoint.task.as_ref().filter(|_| endpoint.awaits_health);
-            if let Some((task, service)) = awaiting.zip(service) {
+            if endpoint.awaits_health
+                && let Some(task) = &endpoint.task
+                && let Some(service) = service
+            {
                 let own = self.own.entry(task.clone()).or_default();
                 for (name, stack) in scoped([&service.name], &service.aliases, &service.stack) {
                     add(own, name, stack, &all);
@@ -107,7 +109,9 @@ impl Zone {
                 let name = format!("{name}.{}", network.name);
                 self.names.extend(all.iter().map(|address| (*address, name.clone())));
             }
-            if let Some(task) = endpoint.task.as_ref().filter(|_| !endpoint.stack.is_empty()) {
+            if let Some(task) = &endpoint.task
+                && !endpoint.stack.is_empty()
+            {
                 self.stacks.insert(task.clone(), endpoint.stack.clone());
             }
         }

@@ -70,7 +70,10 @@ impl HostNetwork {
         if !self.has_user_rules.load(Ordering::Relaxed) {
             // The mesh reaches the tasks of this node directly.
             for endpoint in self.networks.all().iter().flat_map(|it| it.endpoints.values()) {
-                let task = endpoint.task.as_ref().filter(|_| !endpoint.ports.is_empty());
+                if endpoint.ports.is_empty() {
+                    continue;
+                }
+                let task = endpoint.task.as_ref();
                 let Some(to) = task.and_then(|id| self.leases().get(id)?.address) else { continue };
                 for &MeshPort { protocol, published, target } in &endpoint.ports {
                     let port = HostPort { protocol, published, target, ..HostPort::default() };

@@ -62,7 +62,7 @@ impl Ipam {
     fn take_in(&mut self, path: &Path) -> Result<(), NetError> {
         let id = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let Some(text) = file::read(path)? else { return Ok(()) };
-        let lease = file::parse(&text).filter(|_| !id.ends_with('~'));
+        let lease = if id.ends_with('~') { None } else { file::parse(&text) };
         let lease = lease.filter(|lease| {
             lease.address.is_none_or(|address| {
                 self.subnet.contains(address) && self.addresses.insert(address)

@@ -130,7 +130,7 @@ impl Mesh {
         // IPVS ends the connections of a task that is missing here.
         for (address, endpoint) in network.endpoints.iter().filter(|(_, it)| !it.not_ready) {
             let lease = endpoint.task.as_ref().and_then(|task| leases.get(task));
-            let gateway = lease.and_then(|lease| lease.address).filter(|_| !isolated);
+            let gateway = if isolated { None } else { lease.and_then(|lease| lease.address) };
             for (port, target) in published(endpoint).filter(|(port, _)| !reserved.contains(port)) {
                 let local = gateway.map(|gateway| (gateway, target));
                 let backend = Backend { address: *address, local, serving: endpoint.serving };

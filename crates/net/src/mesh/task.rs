@@ -73,7 +73,8 @@ pub(crate) fn sync_routes(route: &mut RouteSocket, side: &TaskSide<'_>) -> io::R
         }
         let nodes = nodes(side.network).into_iter().map(|(_, _, address)| address);
         ipv6::sync_neighbours(route, ingress, nodes)?;
-        sync_tables(route, &routes(side, ingress, gateway.filter(|_| side.routes_ipv6)))?;
+        let gateway = if side.routes_ipv6 { gateway } else { None };
+        sync_tables(route, &routes(side, ingress, gateway))?;
     }
     Ok(())
 }

@@ -44,8 +44,10 @@ pub(crate) fn addresses(route: &mut RouteSocket, link: u32) -> io::Result<Vec<Ip
     let parse = |answer| {
         let RouteNetlinkMessage::NewAddress(found) = answer else { return None };
         let IpAddr::V6(ip) = address_in(&found)? else { return None };
-        let is_wanted = found.header.index == link && !ip.is_unicast_link_local();
-        Ipv6Network::new(ip, found.header.prefix_len).ok().filter(|_| is_wanted)
+        if found.header.index != link || ip.is_unicast_link_local() {
+            return None;
+        }
+        Ipv6Network::new(ip, found.header.prefix_len).ok()
     };
     Ok(all.into_iter().filter_map(parse).collect())
 }
@@ -79,6 +81,9 @@ pub(crate) fn neighbours(
     let all = route.ask(&question(RouteNetlinkMessage::GetNeighbour(wanted), NLM_F_DUMP))?;
     let parse = |answer| {
         let RouteNetlinkMessage::NewNeighbour(entry) = answer else { return None };
+        if entry.header.ifindex != link || entry.header.state != NeighbourState::Permanent {
+            return None;
+        }
         let mut address = None;
         let mut mac = None;
         for attribute in &entry.attributes {
@@ -88,8 +93,7 @@ pub(crate) fn neighbours(
                 _ => {}
             }
         }
-        let is_permanent = entry.header.state == NeighbourState::Permanent;
-        address.zip(mac).filter(|_| is_permanent && entry.header.ifindex == link)
+        address.zip(mac)
     };
     Ok(all.into_iter().filter_map(parse).collect())
 }

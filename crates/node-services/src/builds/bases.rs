@@ -48,9 +48,11 @@ fn rule(image: &BaseImage, pulls: bool) -> Option<Rule> {
     let index = &content.index_digest;
     let digests = [Some(index.as_str()), Some(&content.digest), image.origin.as_deref()];
     let digests = Vec::from_iter(digests.into_iter().flatten()).join("|");
-    let tag = name.tag().filter(|_| !pulls).map(|it| format!(":{}|", regex::escape(it)));
+    let tag = match name.tag() {
+        Some(tag) if !pulls => format!(":{}|", regex::escape(tag)),
+        _ => String::new(),
+    };
     let quoted = regex::escape(&repository);
-    let tag = tag.unwrap_or_default();
     let path = name.tag().map_or(name.path().to_owned(), |tag| format!("{}:{tag}", name.path()));
     Some(Rule {
         action: Rule::CONVERT,

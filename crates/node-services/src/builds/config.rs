@@ -65,10 +65,12 @@ impl Config {
             if is_confined { "/etc/resolv.conf" } else { "/run/systemd/resolve/resolv.conf" };
         name_files.insert(path, swarm_agent::bridge_resolv_conf());
         let mut registries = host.runtime.builder_registries();
-        for mirror in registries.loopback_mirrors.iter().filter(|_| is_confined) {
-            let text =
-                format!("this builder cannot reach the mirror {mirror} on the host's loopback");
-            registries.warnings.insert(text);
+        if is_confined {
+            for mirror in &registries.loopback_mirrors {
+                let text =
+                    format!("this builder cannot reach the mirror {mirror} on the host's loopback");
+                registries.warnings.insert(text);
+            }
         }
         Ok(Self {
             image,

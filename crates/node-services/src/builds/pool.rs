@@ -150,7 +150,9 @@ impl Builders {
         }
         // The newest build has probably filled the disk.
         caches.sort_by_key(|it| it.used_at_ns);
-        while let Some(cache) = caches.pop().filter(|_| self.free_bytes().is_err()) {
+        while let Some(cache) = caches.pop()
+            && self.free_bytes().is_err()
+        {
             self.remove(&cache.stack, "the disk is full").await?;
         }
         self.free_bytes().map(drop)

@@ -187,10 +187,9 @@ impl Proxy {
     async fn offer_images(&self, solve: &Solve) -> Result<Policy, Status> {
         let builder = &self.builder;
         let mut images = builder.host.runtime.base_images().await.map_err(|it| refused(&it))?;
-        let pin = |(name, digest): (&String, &String)| {
-            let image = bases::pin(&images, name, digest).filter(|_| builder.cache.may_pin(digest));
-            image
-                .ok_or_else(|| Status::aborted(format!("the build of {name} is gone: build again")))
+        let pin = |(name, digest): (&String, &String)| match bases::pin(&images, name, digest) {
+            Some(image) if builder.cache.may_pin(digest) => Ok(image),
+            _ => Err(Status::aborted(format!("the build of {name} is gone: build again"))),
         };
         let pinned = self.inputs.iter().flat_map(|it| &it.pinned_images).map(pin);
         let pinned = pinned.collect::<Result<Vec<_>, _>>()?;

@@ -74,7 +74,10 @@ impl Builders {
         let settings = &self.host().settings;
         let name = settings.image();
         let Some(image) = self.host().runtime.image(&name).await.ok()? else {
-            let error = self.image().failure().await.filter(|_| self.has_new_image())?;
+            let error = self.image().failure().await?;
+            if !self.has_new_image() {
+                return None;
+            }
             let fix = "the node keeps trying, and builds fail until it has the image".to_owned();
             return Some(HostFinding { what: error.message().to_owned(), fix });
         };

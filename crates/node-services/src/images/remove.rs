@@ -81,7 +81,10 @@ async fn remove_named(local: &LocalNode, reference: &str, spare: Spare) -> Resul
             // Without a manager, only the name by digest shows that a service has used the image.
             None => stored_pin.as_ref().map(|_| "cannot ask a manager whether a service needs it"),
         };
-        if let Some(why) = why.filter(|_| !is_forced && !is_used) {
+        if let Some(why) = why
+            && !is_forced
+            && !is_used
+        {
             return Err(Status::failed_precondition(format!(
                 "image {reference} is in no registry, and {why}: remove it with --force"
             )));

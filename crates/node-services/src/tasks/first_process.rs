@@ -58,7 +58,8 @@ pub(super) async fn run(
     let count = (callers == Callers::Managers).then_some(count);
     let process = FirstProcess { runtime, id };
     let incoming = async {
-        if let Some(size) = start.size.filter(|_| start.tty)
+        if start.tty
+            && let Some(size) = start.size
             && let Err(error) = process.resize(exec::size(size)).await
         {
             tracing::debug!(task = %id, %error, "cannot resize the terminal");

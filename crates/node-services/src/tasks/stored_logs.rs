@@ -84,9 +84,10 @@ pub(super) async fn here(
     let logs = logs.into_iter().filter(|log| log.id.starts_with(&request.task_prefix));
     let logs = logs.filter(|it| overlaps(it.created_at.0, it.ended_at.map_or(i64::MAX, |at| at.0)));
     answer.logs = logs.map(|log| log_to_proto(log, node)).collect();
-    let gaps = gaps.into_iter().filter(|_| request.task_prefix.is_empty());
-    let gaps = gaps.filter(|gap| overlaps(gap.from_ns, gap.to_ns));
-    answer.gaps = gaps.map(|gap| gap_to_proto(gap, node)).collect();
+    if request.task_prefix.is_empty() {
+        let gaps = gaps.into_iter().filter(|gap| overlaps(gap.from_ns, gap.to_ns));
+        answer.gaps = gaps.map(|gap| gap_to_proto(gap, node)).collect();
+    }
     Ok(answer)
 }
 

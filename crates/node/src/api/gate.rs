@@ -233,7 +233,9 @@ impl Gate {
     ) -> Result<Request<Body>, Status> {
         authorize(caller, Action::Call(call)).map_err(refuse)?;
         let mut request = request?;
-        if let Some(filter) = call.request.filter(|_| !caller.is_admin()) {
+        if let Some(filter) = call.request
+            && !caller.is_admin()
+        {
             let mut opened = Opened::read(request, MAX_REQUEST).await?;
             let checked = self.apply(caller, filter, &opened.message)?;
             opened.message =

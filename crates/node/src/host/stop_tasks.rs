@@ -36,7 +36,9 @@ pub async fn stop_tasks(options: &Options) -> Result<usize, NodeError> {
             claimed => break claimed?,
         }
         let daemon = InstanceLock::daemon();
-        if let Some(pid) = daemon.filter(|_| daemon != notified) {
+        if daemon != notified
+            && let Some(pid) = daemon
+        {
             // An error means that it has ended.
             if let Some(pid) = Pid::from_raw(pid) {
                 let _ = kill_process(pid, Signal::POWER);

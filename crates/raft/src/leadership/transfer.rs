@@ -151,9 +151,12 @@ impl Raft {
             let mut fit = voters.filter(|id| reachable.contains(id) && !unfit.contains(id));
             let ready = fit.find(|id| matched(&metrics, *id) >= log_length(&metrics));
             drop(fit);
-            let Some(id) = ready.filter(|_| self.0.queue.is_idle()) else {
-                sleep(self.0.heartbeat / 8).await;
-                continue;
+            let id = match ready {
+                Some(id) if self.0.queue.is_idle() => id,
+                _ => {
+                    sleep(self.0.heartbeat / 8).await;
+                    continue;
+                }
             };
             // The member may have stopped since its last answer.
             let soon = time::now() + self.0.lease.get() / 2;

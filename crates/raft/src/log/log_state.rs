@@ -128,9 +128,12 @@ impl LogState {
     /// The id of the entry at that index.
     pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
         let inside = self.first <= index && self.last.is_some_and(|last| index <= last.index);
+        if !inside {
+            return None;
+        }
         let run = self.leaders.partition_point(|(from, _)| *from <= index);
         let leader = run.checked_sub(1).and_then(|run| self.leaders.get(run));
-        leader.filter(|_| inside).map(|(_, leader)| LogId::new(*leader, index))
+        leader.map(|(_, leader)| LogId::new(*leader, index))
     }
 
     /// The entries of `from..to` if they are all in memory.

@@ -18,9 +18,10 @@ pub(super) fn refuse(
     label: &str,
     sockets: &[impl AsRef<Path>],
 ) -> Result<(), Error> {
-    let Some((device, inode)) = file(source).filter(|_| !sockets.is_empty()) else {
+    if sockets.is_empty() {
         return Ok(());
-    };
+    }
+    let Some((device, inode)) = file(source) else { return Ok(()) };
     if file(Path::new(PROCESSES)).is_some_and(|(processes, _)| processes == device) {
         return Err(refusal(label, PROCESSES));
     }

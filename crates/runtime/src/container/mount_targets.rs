@@ -40,7 +40,8 @@ pub(super) fn check(layers: &Layers, mounts: &[Mount]) -> Result<(), Error> {
             return Err(refuse(&"it is a link to /"));
         }
         let is_bind = mount.typ().as_deref() == Some("bind");
-        mounted.push(Mounted { target, source: mount.source().as_deref().filter(|_| is_bind) });
+        let source = if is_bind { mount.source().as_deref() } else { None };
+        mounted.push(Mounted { target, source });
     }
     for path in ["/etc/passwd", "/etc/group"] {
         let why = match has_end(layers, &mounted, Path::new(path)) {

@@ -58,8 +58,10 @@ impl Runtime {
             };
             let file = |mount: &Mount| {
                 let target = mount.destination().to_str()?.to_owned();
-                let is_in_etc = mount.destination().parent() == Some(Path::new("/etc"));
-                mount.source().clone().filter(|_| is_in_etc).map(|source| File { source, target })
+                if mount.destination().parent() != Some(Path::new("/etc")) {
+                    return None;
+                }
+                mount.source().clone().map(|source| File { source, target })
             };
             let files = spec.mounts().iter().flatten().filter_map(file).collect();
             let hostname = spec.hostname().clone().filter(|name| !name.is_empty());
@@ -88,11 +90,13 @@ impl Runtime {
 
     /// Moves the `/dev/shm` in the spec of a shareable container to the host.
     pub(super) fn plan_ipc(&self, config: &ContainerConfig, spec: &mut Spec) -> Ipc {
-        let tmpfs = own_shm(spec).filter(|_| config.shareable_ipc).map(|mount| {
-            let tmpfs = mount.options().clone().unwrap_or_default().join(",");
+        let mut tmpfs = None;
+        if config.shareable_ipc
+            && let Some(mount) = own_shm(spec)
+        {
+            tmpfs = Some(mount.options().clone().unwrap_or_default().join(","));
             bind(mount, self.shm_path(&config.id));
-            tmpfs
-        });
+        }
         let is_shareable = config.shareable_ipc || config.host_ipc;
         Ipc { of: config.ipc_of.clone(), is_shareable, tmpfs }
     }

@@ -26,7 +26,9 @@ impl Shim {
         for entry in processes.flatten() {
             let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
             let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            if let Some(pid) = pid.filter(|_| self.is(&line)) {
+            if let Some(pid) = pid
+                && self.is(&line)
+            {
                 tracing::info!(id = self.id, pid, "stopping an unusable shim");
                 // An error means that the shim has ended in the meantime.
                 if let Some(pid) = Pid::from_raw(pid) {

@@ -184,7 +184,9 @@ impl Runtime {
         }
         let (users, has_other_name) = self.users_of(std::slice::from_ref(record)).await?;
         let user = keeper(&users, spare);
-        if let Some(user) = user.filter(|_| spare != Spare::Content) {
+        if let Some(user) = user
+            && spare != Spare::Content
+        {
             return Err(name_in_use(name, user));
         }
         self.make_room().await;

@@ -83,7 +83,9 @@ impl<'a> Store<'a> {
             for name in bundle.names.iter().chain(&nameless) {
                 // A pulled image keeps the label of its origin.
                 let pinned = present.iter().filter(is_same).find(|it| it.name == *name);
-                if let Some(record) = pinned.filter(|_| name.contains('@')) {
+                if name.contains('@')
+                    && let Some(record) = pinned
+                {
                     records.push(record.clone());
                     continue;
                 }

@@ -46,7 +46,10 @@ pub(super) fn ask(dir: &Path) -> Writer {
 
 /// Returns when everything written so far can be read, within about a second.
 pub(crate) async fn flush_writer(dir: &Path) -> Writer {
-    let Some(fifo) = open(dir).filter(|_| ask(dir) == Writer::Runs) else { return Writer::Gone };
+    let Some(fifo) = open(dir) else { return Writer::Gone };
+    if ask(dir) == Writer::Gone {
+        return Writer::Gone;
+    }
     for _ in 0..LOOKS {
         if !rustix::io::ioctl_fionread(&fifo).is_ok_and(|waiting| waiting > 0) {
             return Writer::Runs;

@@ -77,7 +77,7 @@ impl RegistryHost {
         let configured = endpoint.headers.remove(AUTHORIZATION);
         let configured = configured.as_ref().and_then(|value| value.to_str().ok());
         let has_own_login = !endpoint.is_mirror && *auth != Auth::default();
-        let configured = configured.filter(|_| !has_own_login);
+        let configured = if has_own_login { None } else { configured };
         let auth = if has_own_login {
             auth.clone()
         } else {
@@ -150,7 +150,11 @@ impl RegistryHost {
             }
         };
         let is_own = url.origin() == own;
-        let mut used = self.authorization.lock().await.clone().filter(|_| is_own);
+        let mut used = self.authorization.lock().await.clone();
+        // Another origin must not see the registry's credentials.
+        if !is_own {
+            used = None;
+        }
         let mut response = self.send(new(url), used.as_ref(), max_wait).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own {
             used = Some(self.authorize(path, response, used).await?);
@@ -234,9 +238,9 @@ impl RegistryHost {
         let denied = |why: &str| self.denied(path, why.to_owned());
         let challenge = challenge(&challenged);
         let met = match challenge.ok_or_else(|| denied("it uses an unsupported login method"))? {
-            Challenge::Basic => match self.auth.basic().filter(|_| used.is_none()) {
-                Some(basic) => basic,
-                None => return Err(self.login_refusal(path, challenged, &self.auth).await),
+            Challenge::Basic => match self.auth.basic() {
+                Some(basic) if used.is_none() => basic,
+                _ => return Err(self.login_refusal(path, challenged, &self.auth).await),
             },
             Challenge::Bearer { realm, service, scope } => {
                 self.token(path, &self.auth, &realm, service.as_deref(), scope.as_deref()).await?
@@ -265,7 +269,9 @@ impl RegistryHost {
         }
         let mut fields = Vec::new();
         // A login has no scope.
-        fields.extend(Some(("scope", scope)).filter(|_| !scope.is_empty()));
+        if !scope.is_empty() {
+            fields.push(("scope", scope));
+        }
         fields.extend(service.map(|service| ("service", service)));
         let request = if let Kind::Identity(token) = &auth.0 {
             fields.extend([("grant_type", "refresh_token"), ("client_id", "swarm")]);

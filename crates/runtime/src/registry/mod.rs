@@ -89,9 +89,10 @@ impl Backoff {
     /// Waits before the next attempt, for at least `retry_after`. Returns false if the attempts are used up
     /// or the wait would be too long.
     pub(crate) async fn pause(&mut self, retry_after: Duration) -> bool {
-        let Some(doubled) = self.pauses.next().filter(|_| retry_after <= LONGEST_PAUSE) else {
+        let Some(doubled) = self.pauses.next() else { return false };
+        if retry_after > LONGEST_PAUSE {
             return false;
-        };
+        }
         let pause = doubled.max(retry_after).min(LONGEST_PAUSE);
         // Jitter keeps nodes that failed together from retrying together.
         let jitter = pause.mul_f64(rand::random::<f64>() / 4.0);
@@ -266,7 +267,9 @@ pub(crate) async fn tags(
         let bytes = host::bounded(response, MAX_MANIFEST_BYTES, &list).await?;
         let page: Page = serde_json::from_slice(&bytes).map_err(|why| bad(why.to_string()))?;
         let page = page.tags.unwrap_or_default();
-        let next = next.filter(|_| !page.is_empty());
+        if page.is_empty() {
+            return Ok(tags);
+        }
         tags.extend(page);
         let Some(next) = next else { return Ok(tags) };
         path = next;

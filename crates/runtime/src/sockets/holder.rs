@@ -90,9 +90,13 @@ impl Holder {
     /// Waits for one event and handles it. The last packets of a daemon come before the next daemon.
     fn step(&mut self, daemons: BorrowedFd<'_>) -> io::Result<()> {
         let is_refusing = self.daemon.is_none() && self.alone_since.elapsed() > RESTART_TIMEOUT;
-        let callers = self.sockets.values().filter(|_| is_refusing).map(|it| &it.entry.listener);
+        let callers: Vec<_> = if is_refusing {
+            self.sockets.values().map(|it| &it.entry.listener).collect()
+        } else {
+            Vec::new()
+        };
         let own = self.daemon.iter().map(AsFd::as_fd).chain([daemons]);
-        let Some(ready) = first_ready(own.chain(callers.clone().map(AsFd::as_fd)))? else {
+        let Some(ready) = first_ready(own.chain(callers.iter().map(AsFd::as_fd)))? else {
             return Ok(());
         };
         match (&self.daemon, ready) {
@@ -113,8 +117,7 @@ impl Holder {
                 }
             }
             (None, _) => {
-                if let Some(Ok((caller, _))) = callers.clone().nth(ready - 1).map(|it| it.accept())
-                {
+                if let Some(Ok((caller, _))) = callers.get(ready - 1).map(|it| it.accept()) {
                     // A caller that went away needs no answer.
                     let _ = refuse(caller);
                 }

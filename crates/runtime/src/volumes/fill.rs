@@ -47,8 +47,10 @@ pub(crate) fn fill(dir: &Path, reserve: u64, rootfs: &[Mount], all: &[Filling]) 
             open.push(filling.clone());
         }
     }
-    let layers = Layers::of(rootfs).map(Layers::image);
-    let Some(layers) = layers.filter(|_| !open.is_empty()) else { return Ok(()) };
+    if open.is_empty() {
+        return Ok(());
+    }
+    let Some(layers) = Layers::of(rootfs).map(Layers::image) else { return Ok(()) };
     let dir = dir.to_owned();
     // Use a dedicated thread, because it never returns to the original mount namespace.
     let filled =

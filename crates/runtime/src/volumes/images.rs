@@ -147,7 +147,10 @@ impl Images {
         starting: Option<String>,
     ) -> io::Result<Option<String>> {
         let newer = guard.check(&mut self.records, |it| self.files.has_changed(it));
-        let Some(container) = starting.filter(|_| newer.is_none()) else { return Ok(newer) };
+        if newer.is_some() {
+            return Ok(newer);
+        }
+        let Some(container) = starting else { return Ok(None) };
         // A renewal for another container would hide the writes of this one.
         self.starting.take_if(|(id, _)| *id != container);
         let mut checkpoint = 0;

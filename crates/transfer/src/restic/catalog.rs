@@ -71,9 +71,11 @@ impl Root {
             if parent.is_absolute() && parent.try_exists()? {
                 for entry in fs::read_dir(&parent)? {
                     let entry = entry?;
-                    names.extend(
-                        entry.file_name().into_string().ok().filter(|_| entry.path().is_dir()),
-                    );
+                    if let Ok(name) = entry.file_name().into_string()
+                        && entry.path().is_dir()
+                    {
+                        names.insert(name);
+                    }
                 }
             }
             Ok(names)

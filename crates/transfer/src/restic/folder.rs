@@ -27,7 +27,10 @@ impl Repository {
                 return Ok(Err(Error::Damaged { address, message }));
             }
             let parent = folder.parent().unwrap_or(&folder);
-            let root = parent.parent().filter(|_| parent.ends_with("volumes")).unwrap_or(parent);
+            let root = match parent.parent() {
+                Some(root) if parent.ends_with("volumes") => root,
+                _ => parent,
+            };
             require_root(root).map(|()| Err(Error::NoRepository { address }))
         });
         state.await.map_err(|cause| self.unreachable(cause.to_string()))?

@@ -156,9 +156,14 @@ pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s
         return newest
             .ok_or_else(|| Error::no_snapshot("there is no backup", "check the name and address"));
     };
-    let candidates = || snapshots.iter().filter(|_| !wanted.is_empty());
+    let no_match =
+        || Error::no_snapshot(format!("no id matches {wanted:?}"), "see `swarm volume snapshots`");
+    // An empty prefix would match every id.
+    if wanted.is_empty() {
+        return Err(no_match());
+    }
     // `swarm stack snapshots` prints the start of the id that all volumes of a backup share.
-    let of_backup = candidates().filter(|snapshot| {
+    let of_backup = snapshots.iter().filter(|snapshot| {
         snapshot.backup == wanted
             || wanted.len() >= MIN_ID_PREFIX && snapshot.backup.starts_with(wanted)
     });
@@ -167,17 +172,14 @@ pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s
     {
         return Ok(snapshot);
     }
-    let mut matches = candidates().filter(|snapshot| snapshot.id.starts_with(wanted));
+    let mut matches = snapshots.iter().filter(|snapshot| snapshot.id.starts_with(wanted));
     match (matches.next(), matches.next()) {
         (Some(snapshot), None) => Ok(snapshot),
         (Some(_), Some(_)) => Err(Error::no_snapshot(
             format!("several ids begin with {wanted:?}"),
             "give more digits",
         )),
-        (None, _) => Err(Error::no_snapshot(
-            format!("no id matches {wanted:?}"),
-            "see `swarm volume snapshots`",
-        )),
+        (None, _) => Err(no_match()),
     }
 }
 

@@ -65,7 +65,10 @@ pub(super) fn render(
         let login = options.basic_auth.as_ref().map(|secret| logins.get(secret));
         let is_closed = service.is_closed || login == Some(None);
         let id = String::from_utf8_lossy(&service.id).into_owned();
-        let tasks = backends.get(&*id).filter(|_| !is_closed).map_or(&[][..], Vec::as_slice);
+        let tasks = match backends.get(&*id) {
+            Some(tasks) if !is_closed => tasks.as_slice(),
+            _ => &[],
+        };
         let target = Target {
             id,
             auth_service: String::from_utf8_lossy(&service.auth_service).into_owned(),

@@ -136,7 +136,9 @@ impl<'a> HistorySender<'a> {
         if self.common.is_none() || backfills.paused().contains_key(&key) {
             return Ok(());
         }
-        while let Some(snapshot) = older.pop().filter(|_| started.elapsed() < time) {
+        while let Some(snapshot) = older.pop()
+            && started.elapsed() < time
+        {
             let late = |_| Err(CopyFault::PeerTimedOut { limit: time }.into());
             let sent = timeout(time, self.send(snapshot, backfill_rate)).await.unwrap_or_else(late);
             if sent.is_err() {

@@ -103,9 +103,10 @@ impl Job {
             let mark = self.runtime().reported_volume(name).await?.and_then(|it| it.mark);
             let is_current =
                 mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
-            let lost = || JobFault::NotCurrent { volume: name.to_owned() };
-            sources
-                .push(self.runtime().volume(name).await?.filter(|_| is_current).ok_or_else(lost)?);
+            match self.runtime().volume(name).await? {
+                Some(source) if is_current => sources.push(source),
+                _ => return Err(JobFault::NotCurrent { volume: name.to_owned() }.into()),
+            }
         }
         Ok(sources)
     }

@@ -198,7 +198,9 @@ async fn find_backups(
         let id = part.restore.source.id.as_str();
         let snapshot = select_backup(&listings[id], id)?[position];
         part.check_owner(&snapshot.id, &snapshot.stack)?;
-        if let Some(path) = snapshot.path.clone().filter(|_| part.replaces) {
+        if part.replaces
+            && let Some(path) = snapshot.path.clone()
+        {
             return Err(JobFault::PartialSnapshot { path }.into());
         }
         found.push((repository, snapshot.clone()));

@@ -95,7 +95,9 @@ pub(crate) fn own_rules(socket: &mut Socket, family: Family, table: &str) -> io:
     for answer in dump(socket, question)? {
         let chain = text(find(tail(&answer), 2));
         let table_of = text(find(tail(&answer), 1));
-        if let Some((_, comments)) = own.get_mut(chain).filter(|_| table_of == table) {
+        if table_of == table
+            && let Some((_, comments)) = own.get_mut(chain)
+        {
             comments.push(parse_rule(tail(&answer)).comment);
         }
     }

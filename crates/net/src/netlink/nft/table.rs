@@ -115,7 +115,9 @@ impl Table {
     pub(crate) fn update(&self, socket: &mut Socket, before: &Self) -> io::Result<()> {
         let old = before.maps();
         let mut new = self.maps();
-        if let Some(rules) = self.replacements(before).filter(|_| old.keys().eq(new.keys())) {
+        if old.keys().eq(new.keys())
+            && let Some(rules) = self.replacements(before)
+        {
             new.retain(|name, map| old[name] != *map);
             let mut changes = fill(socket, &new)?;
             changes.extend(rules);

@@ -74,8 +74,11 @@ impl History {
         let mut sums = BTreeMap::<Key, (u128, u64)>::new();
         for Counts { key, sums: keys, cpu_ns, memory_bytes } in counts {
             self.cpu.insert(key.clone(), cpu_ns);
+            if now <= before {
+                continue;
+            }
             // The CPU usage is the difference between two counts.
-            let Some(earlier) = earlier.get(&key).filter(|_| now > before) else { continue };
+            let Some(earlier) = earlier.get(&key) else { continue };
             for key in keys.into_iter().chain([key]) {
                 let (cpu, memory) = sums.entry(key).or_default();
                 *cpu += u128::from(cpu_ns.saturating_sub(*earlier));

@@ -150,7 +150,7 @@ impl Comparison {
         if is_directory(&after) {
             let was_directory = before.as_ref().is_some_and(is_directory);
             let below = |dir: Option<&OwnedFd>| dir.map(|dir| directory(dir, name)).transpose();
-            let old = below(level.before.filter(|_| was_directory))?;
+            let old = if was_directory { below(level.before)? } else { None };
             let written = below(level.written)?;
             let new = directory(level.after, name)?;
             let below = Level { before: old.as_ref(), written: written.as_ref(), after: &new };

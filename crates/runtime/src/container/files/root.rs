@@ -151,8 +151,10 @@ impl Runtime {
         let mounts = open(path("ns/mnt"), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         // Check the pid again: if the process ended before the open, the kernel may have reused its
         // pid.
-        let runs = pid(self.status(id).await?) == Some(first);
-        let opened = dir.ok().zip(mounts.ok()).filter(|_| runs);
+        if pid(self.status(id).await?) != Some(first) {
+            return Ok(None);
+        }
+        let opened = dir.ok().zip(mounts.ok());
         Ok(opened.map(|(dir, _mounts)| Root { top: Top(dir), _mounts, _turn: None }))
     }
 
@@ -190,8 +192,11 @@ fn binds(spec: &Spec) -> impl Iterator<Item = Bind> {
         let has = |wanted: &[&str]| {
             mount.options().iter().flatten().any(|option| wanted.contains(&option.as_str()))
         };
+        if !has(&["bind", "rbind"]) {
+            return None;
+        }
         Some(Bind {
-            source: mount.source().clone().filter(|_| has(&["bind", "rbind"]))?,
+            source: mount.source().clone()?,
             target: mount.destination().clone(),
             read_only: has(&["ro", "rro"]),
         })

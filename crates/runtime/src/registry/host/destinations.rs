@@ -74,7 +74,9 @@ impl Destinations {
         if let Some(address) = literal(url) {
             return self.allow(host, &[address]);
         }
-        if let Some(own) = self.addresses.get().filter(|_| self.is_registry(host)) {
+        if let Some(own) = self.addresses.get()
+            && self.is_registry(host)
+        {
             // A private registry may also have a public IPv6 address. TLS checks the name at each of them.
             let is_remote = |it: &IpAddr| matches!(class(*it), Class::Private | Class::Public);
             let is_verified = url.scheme() == "https" && own.iter().all(is_remote);

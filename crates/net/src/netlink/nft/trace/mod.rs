@@ -136,7 +136,10 @@ impl Registers {
 impl Trace<'_> {
     /// `None` if the packet returns from the chain.
     fn accepts(&mut self, chain: &str, depth: usize) -> Option<bool> {
-        for rule in self.table.rules.get(chain).filter(|_| depth < MAX_DEPTH)? {
+        if depth >= MAX_DEPTH {
+            return None;
+        }
+        for rule in self.table.rules.get(chain)? {
             let mut state = Registers { bytes: [0; 80], has_tested_port: false, verdict: None };
             let matched =
                 effects(rule).try_for_each(|(name, data)| self.run(name, data, &mut state));
