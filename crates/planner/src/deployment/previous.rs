@@ -9,7 +9,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
 use super::is_undone;
-use super::restore::may_have_written;
+use super::restore::may_have_damaged_data;
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
 /// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no
@@ -62,14 +62,14 @@ pub(crate) fn data_before_failure(view: &Snapshot, failed: &Deployment) -> Optio
         if !is_failed_release(deployment) || !has_point {
             break;
         }
-        if may_have_written(deployment) {
+        if may_have_damaged_data(view, deployment) {
             first = deployment.revision;
         }
     }
     first.checked_sub(1).filter(|it| *it > 0)
 }
 
-fn is_failed_release(deployment: &Deployment) -> bool {
+pub(super) fn is_failed_release(deployment: &Deployment) -> bool {
     let has_failed = matches!(
         deployment.status.state,
         DeploymentState::RolledBack | DeploymentState::NotRolledBack | DeploymentState::Failed

@@ -12,9 +12,7 @@ use swarm_types::fork::ForkRequest;
 use swarm_types::history::StackRevision;
 use swarm_types::image::distinctive;
 use swarm_types::image_metadata::ImageMetadata;
-use swarm_types::object::deployment::{
-    DeployAction, DeployedService, DeploymentState, RolloutState,
-};
+use swarm_types::object::deployment::{DeployAction, DeployedService, RolloutState};
 use swarm_types::object::revision::Revision;
 use swarm_types::object::volume_image::is_same_image;
 use swarm_types::object::volume_operation::Operation;
@@ -25,6 +23,7 @@ use swarm_types::{
     Task, Timestamp, Volume,
 };
 
+use super::previous::is_failed_release;
 use super::release::Release;
 use super::rollback::{Resolved, draft_resolved, earlier_spec};
 use super::rollback_rules::keeps_image;
@@ -342,40 +341,25 @@ impl<'v> Moment<'v> {
     }
 }
 
-/// Whether the deployment has started a migration, or brings another image.
-pub(super) fn may_have_written(deployment: &Deployment) -> bool {
+/// Whether the deployment has started a migration, or one of its new images may have damaged a volume.
+pub(super) fn may_have_damaged_data(view: &Snapshot, deployment: &Deployment) -> bool {
     let has_migrated = deployment.status.services.iter().any(|it| it.is_irreversible);
-    let has_new_image = deployment.services.iter().any(|entry| {
-        let specs = entry.spec.as_ref().zip(entry.before.as_ref());
-        specs.is_some_and(|(new, old)| !is_same_image(new.image(), old.image()))
-    });
-    has_migrated || has_new_image
+    let mut entries = deployment.entries();
+    has_migrated
+        || entries
+            .any(|(entry, progress)| may_have_damaged(view, deployment, entry, progress.state))
 }
 
 /// Whether the stack's newest release has failed after it may have damaged data that has a restore point.
 pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> bool {
-    let status = &deployment.status;
-    let has_migrated = status.services.iter().any(|it| it.is_irreversible);
-    let has_rewritten = || {
-        deployment
-            .entries()
-            .any(|(entry, progress)| may_have_damaged(view, deployment, entry, progress.state))
-    };
-    let is_suspect = match status.state {
-        DeploymentState::RolledBack | DeploymentState::NotRolledBack | DeploymentState::Failed => {
-            has_migrated || has_rewritten()
-        }
-        _ => false,
-    };
     let has_point = |volume: &Volume| {
         volume.activity.release_point.as_ref().is_some_and(|it| {
             let is_missing = matches!(it.warning, Some(OperationWarning::NoRestorePoint { .. }));
             !is_missing && it.last >= deployment.meta.spec_version
         })
     };
-    is_suspect
-        && !deployment.is_first
-        && !deployment.is_rollback
+    is_failed_release(deployment)
+        && may_have_damaged_data(view, deployment)
         && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id)
         && view.volumes().any(|it| it.stack == deployment.stack() && has_point(it))
 }

@@ -241,6 +241,10 @@ fn crash_beside_a_healthy_writer_gets_the_plain_rollback() {
 
         let advice = format!("{:?}", rig.world.problems());
         assert!(!rig.newest().offers_data_rollback && !advice.contains("--data"), "{advice}");
+
+        release(&mut rig, &files(MODE, ["m:crash", "app:2", worker]));
+
+        assert_eq!(rig.newest().data_undo_revision, Some(2), "{worker}");
     }
 }
 
