@@ -16,6 +16,9 @@ use super::{ChoiceError, Timeline, TimelineVolume};
 /// restore. History that has not been thinned is always this close.
 const CLOSE_ENOUGH: Duration = Duration::from_secs(120);
 
+/// How often a choice moves back to an earlier restore point. The caller's list could ask for thousands.
+const MAX_STEPS_BACK: usize = 16;
+
 /// A [`Target`] in terms of one timeline.
 #[derive(Clone, Copy)]
 struct Goal<'t> {
@@ -42,6 +45,15 @@ impl Timeline {
         &self,
         target: &Target,
         node: Option<NodeId>,
+    ) -> Result<Choice, ChoiceError> {
+        self.choose_within(target, node, MAX_STEPS_BACK)
+    }
+
+    fn choose_within(
+        &self,
+        target: &Target,
+        node: Option<NodeId>,
+        steps_left: usize,
     ) -> Result<Choice, ChoiceError> {
         let mut homes = self.volumes.values().filter(|it| it.has_history && it.is_node_ready);
         if let Some(gap) = homes.find_map(|it| self.node_gap(it.node)).filter(|_| node.is_none()) {
@@ -92,7 +104,10 @@ impl Timeline {
         if let Some(point) = points.min_by_key(|it| it.until).filter(|_| goal.named.is_none()) {
             let time = self.find(&point.id)?.until;
             if time < goal.time && choice.states.iter().any(|it| it.until > time) {
-                return self.choose(&Target::At(time), node);
+                let steps_left = steps_left.checked_sub(1).ok_or_else(|| {
+                    ChoiceError::NoCommonRelease { subject: self.subject.clone() }
+                })?;
+                return self.choose_within(&Target::At(time), node, steps_left);
             }
         }
         choice.warnings = self.warnings(&choice, goal.time);

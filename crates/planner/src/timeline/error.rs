@@ -75,6 +75,15 @@ pub enum ChoiceError {
         /// The volume's name.
         volume: String,
     },
+    /// At each time that was tried, a release lies between the snapshots of two volumes.
+    #[error(
+        "the volumes of {subject} have no snapshots of the same release near that time: choose an \
+         id from `{}`", .subject.list_command()
+    )]
+    NoCommonRelease {
+        /// The stack.
+        subject: Subject,
+    },
     /// A volume's node is ready but did not answer, so another node's older state would be chosen.
     #[error("{0}; try again, or choose another node with --node")]
     HomeSilent(Gap),

@@ -568,3 +568,14 @@ fn failover_abandons_the_lost_writes_before_the_first_new_snapshot() {
     assert!(timeline.volumes["db"].lineage.has_abandoned(Timestamp(20)));
     assert!(!timeline.volumes["db"].lineage.has_abandoned(Timestamp(35)));
 }
+
+#[test]
+fn endless_chain_of_restore_points_is_refused() {
+    let point =
+        |step: i64| snapshot(if step % 2 == 0 { "db" } else { "files" }, step * 10, Release);
+    let timeline = shop(&Vec::from_iter((1..10_000).map(point)));
+
+    let choice = timeline.choose(&at(100_000), None);
+
+    assert!(matches!(choice, Err(ChoiceError::NoCommonRelease { .. })), "{choice:?}");
+}
