@@ -4,11 +4,12 @@
 //! volume, to another stack, or to the same volume before a reset.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use swarm_types::Volume;
 use swarm_types::backup_snapshot::BackupSnapshot;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
+use swarm_types::timeline::Lineage;
+use swarm_types::{Timestamp, Volume};
 
 use super::RecordedVolume;
 
@@ -47,6 +48,8 @@ pub enum RestoreSource<'a> {
     NoCommonBackup,
     /// The newest snapshot is of another origin than the restored state records, so the user must choose.
     InDoubt,
+    /// A restore or a failover has abandoned all its backups, so the user must choose.
+    Abandoned,
 }
 
 /// A volume of the state or of the repository.
@@ -120,7 +123,18 @@ impl<'a> Candidate<'a, '_> {
         if !self.is_restorable() {
             return RestoreSource::OnlyFolder(newest);
         }
+        if self.own.iter().all(|snapshot| self.has_abandoned(snapshot)) {
+            return RestoreSource::Abandoned;
+        }
         self.newest_common(all).map_or(RestoreSource::NoCommonBackup, |it| self.check_origin(it))
+    }
+
+    fn has_abandoned(&self, snapshot: &BackupSnapshot) -> bool {
+        let Some(record) = self.record else { return false };
+        let started =
+            Timestamp(0).after(snapshot.time.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let taken_at = snapshot.taken.as_ref().map_or(started, |span| *span.start());
+        Lineage::of(record.volume).has_abandoned(taken_at)
     }
 
     fn is_restorable(&self) -> bool {
@@ -132,7 +146,11 @@ impl<'a> Candidate<'a, '_> {
         let group = self.group(all);
         let members = || all.iter().filter(|it| group.contains(it.name) && it.is_restorable());
         let mut whole = self.own.iter().rev().copied().filter(|it| it.path.is_none());
-        whole.find(|own| members().all(|other| other.own.iter().any(|it| it.backup == own.backup)))
+        whole.find(|own| {
+            members().all(|member| {
+                member.own.iter().any(|it| it.backup == own.backup && !member.has_abandoned(it))
+            })
+        })
     }
 
     /// The names of the volumes that share a task with this one, also by way of a third volume.

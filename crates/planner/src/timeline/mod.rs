@@ -1,12 +1,11 @@
 //! Chooses the state to which each volume goes back in a restore, a data rollback or a fork.
 //!
 //! Nodes and repositories own the lists of states, so the caller brings them. The replicated state adds what
-//! only the managers know: the volumes' groups and [`lineage`], and the stack's releases. A restore checks
+//! only the managers know: the volumes' groups and [`Lineage`], and the stack's releases. A restore checks
 //! each chosen state again, so a forged list gains nothing. Start reading at [`choice`].
 
 mod choice;
 mod error;
-pub(crate) mod lineage;
 mod listed;
 mod release;
 #[cfg(test)]
@@ -20,14 +19,15 @@ use swarm_types::fault::OperationWarning;
 use swarm_types::object::deployment::DeploymentView;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::timeline::{Choice, Gap, SavedState, StateKind, Subject, Target, UnchangedReason};
+use swarm_types::timeline::{
+    Choice, Gap, Lineage, SavedState, StateKind, Subject, Target, UnchangedReason,
+};
 use swarm_types::{NodeId, Timestamp};
 
 use crate::stack::services_of;
 use crate::volumes::group::VolumeGroup;
 use crate::{VolumeStatus, deployment_view, volume_statuses};
 pub use error::ChoiceError;
-use lineage::Lineage;
 use release::Repeat;
 
 /// What a user wants to go back to, and the states that exist.

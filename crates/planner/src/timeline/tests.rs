@@ -8,10 +8,9 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::timeline::{IdError, VolumeSnapshot};
+use swarm_types::timeline::{IdError, Rewind, VolumeSnapshot};
 use swarm_types::{IdSource, Service, VolumeId};
 
-use super::lineage::Rewind;
 use super::*;
 
 const HOME: NodeId = NodeId::MIN;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::advice::{Loss, Remedy};
+use swarm_types::timeline::Lineage;
 use swarm_types::{NodeId, Service, Volume, VolumeId};
 
 use super::group::VolumeGroup;
@@ -12,7 +13,6 @@ use super::locate::locate;
 use super::members::{member_of, own_volumes};
 use super::standby::standby_problem;
 use crate::mounts::users_of;
-use crate::timeline::lineage::Lineage;
 
 /// The newest usable data of a volume, apart from its current copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

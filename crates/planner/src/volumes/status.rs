@@ -9,6 +9,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
+use swarm_types::timeline::Lineage;
 use swarm_types::{Node, NodeId, Service, Volume};
 
 use super::backup_hook;
@@ -113,6 +114,10 @@ impl VolumeStatus {
     pub fn restore_node(&self, view: &Snapshot) -> Option<NodeId> {
         let backup = self.volume.activity.last_backup.as_ref()?;
         if backup.is_partial || !self.is_out_of_reach(view) {
+            return None;
+        }
+        // The volume has gone back to an earlier state since. Its problem names the command for that case.
+        if Lineage::of(&self.volume).has_abandoned(backup.taken_at) {
             return None;
         }
         let group = VolumeGroup::of(view, &self.volume);

@@ -208,3 +208,21 @@ fn catalog_is_not_one_of_the_restored_cluster() {
         assert_eq!(catalog_source(&all, &all[1], last_saved).id, expected, "{last_saved}");
     }
 }
+
+#[test]
+fn backup_that_a_restore_has_abandoned_is_skipped() {
+    let mut pg = volume("pg", &mut IdSource::seeded(1));
+    let left_at = swarm_types::ClusterTime::default().after(Duration::from_secs(4));
+    pg.activity.leave_generation(1, "restore", left_at);
+    pg.activity.old_copies[0].rewound_to = Some(swarm_types::Timestamp(2_000_000_000));
+    let cases: [(&[u64], &str); 3] = [(&[1, 3], "1"), (&[1, 3, 9], "9"), (&[3], "Abandoned")];
+    for (times, expected) in cases {
+        let snapshots = Vec::from_iter(times.iter().map(|time| saved(&pg, *time)));
+        let listing = RepositoryListing {
+            snapshots: [("pg".to_owned(), snapshots)].into(),
+            ..RepositoryListing::default()
+        };
+
+        assert_eq!(plan(&[record(&pg, &[])], &listing, false), expected, "{times:?}");
+    }
+}

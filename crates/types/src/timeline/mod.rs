@@ -3,6 +3,7 @@
 //! Nodes and repositories list them, and the managers choose among them.
 
 mod choice;
+mod lineage;
 mod state;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use std::fmt;
 use crate::NodeId;
 
 pub use choice::{Choice, Target, Unchanged, UnchangedReason};
+pub use lineage::{Lineage, Rewind};
 pub use state::{MIN_ID_PREFIX, SavedState, StateKind, VolumeSnapshot};
 
 /// Whose states are listed or chosen.

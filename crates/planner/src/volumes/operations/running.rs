@@ -11,11 +11,12 @@ use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, VolumeActivity,
 };
-use swarm_types::{Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Volume};
+use swarm_types::{
+    Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Timestamp, Volume,
+};
 
 use super::{auto_failover, failover, obsolete, restore, retry};
 use crate::node_names::node_name;
-use crate::timeline::lineage::rewinds_to;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::stack_revision;
 use crate::volumes::pool::is_pooled;
@@ -291,4 +292,14 @@ impl Step {
             decision @ Self::Decide(_) => decision,
         }
     }
+}
+
+/// The time to which the switch of this operation takes the volume back; `None` if it keeps all writes, or
+/// brings data of an unknown time.
+fn rewinds_to(volume: &Volume, operation: &Operation) -> Option<Timestamp> {
+    let activity = &volume.activity;
+    if operation.kind == OperationKind::Failover {
+        return activity.standby.as_ref().map(|it| it.wall_taken_at());
+    }
+    operation.restore.as_ref()?.source.taken_at
 }

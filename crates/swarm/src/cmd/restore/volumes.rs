@@ -196,6 +196,9 @@ fn announce<'a>(
         RestoreSource::InDoubt => anyhow::bail!(
             "its latest snapshot is in doubt, because the volume {OTHER_ORIGIN}; {choice}"
         ),
+        RestoreSource::Abandoned => anyhow::bail!(
+            "a restore or failover had taken it back before all its backups; {choice}"
+        ),
         RestoreSource::NoCommonBackup => anyhow::bail!(
             "no backup has it together with the other volumes of its services; to combine backups \
              from different times, run `swarm volume restore --only --force --node NODE {name}`"

@@ -14,6 +14,7 @@ use swarm_client::timeline::{
 use swarm_client::{Client, ClusterVolume, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::short_id;
+use swarm_types::timeline::Lineage;
 use swarm_types::{IdSource, NodeId, Timestamp};
 
 use super::change::holder;
@@ -248,6 +249,16 @@ impl Restore {
             short_id(&snapshot.id),
             snapshot.path
         );
+        if self.snapshot == "latest" && self.new_volume.is_none() {
+            let lineage = cluster.volume(name).map(|listed| Lineage::of(&listed.volume));
+            ensure!(
+                !lineage.unwrap_or_default().has_abandoned(snapshot.time),
+                "\"latest\" is in doubt: a restore or failover has taken volume {name} back before its \
+                 newest backup; add --at now for the newest state of its present data, or --snapshot {} \
+                 for that backup",
+                short_id(&snapshot.id)
+            );
+        }
         Ok(SavedState::of_backup(name, snapshot))
     }
 
