@@ -1,4 +1,4 @@
-# Keeps a floating address on a node whose proxy works. docs/guides/host-loss.md explains it.
+# Keeps a floating address on a node whose proxy works. docs/guides/failover.md explains it.
 #
 #   swarm update --proxy-health-path /proxy-health
 #   ADDRESS=192.0.2.100 NODES="192.0.2.11 192.0.2.12 192.0.2.13" swarm up

@@ -92,7 +92,7 @@ pub(crate) fn save_state(hosts: &Hosts) {
     assert!(ran.code == Some(0) || !hosts.faulty.is_empty(), "{ran}");
 }
 
-/// The only manager loses its state and gets the saved one, as `docs/guides/backup.md` describes.
+/// The only manager loses its state and gets the saved one, as `docs/guides/backups.md` describes.
 pub(crate) fn restore_state(hosts: &mut Hosts) -> Verdict {
     assert_eq!(hosts.shape.managers, 1, "restore-state needs a cluster with one manager");
     let key = hosts.file("passphrase");
