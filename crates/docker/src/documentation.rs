@@ -35,7 +35,7 @@ says how to run these.
   their policy, also after a restart of the daemon or the host. `docker compose` 2.26 works with them, and so only on one node;
   `swarm up` deploys a compose file to the cluster.
   [Networks](../guides/networks.md#networks-of-one-node) says what their networks do.
-- `docker build`, `docker buildx` and `docker compose build` use the [BuildKit of the node](../guides/builds.md).
+- `docker build`, `docker buildx` and `docker compose build` use the [BuildKit of the node](../guides/images.md#build-images).
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
 - Containers of services are tasks.
   `docker stop` and `rm --force` stop a container. Its service starts another one, unless its restart condition is

@@ -18,7 +18,7 @@ pub(super) const PROGRAM: &str = "SWARM_PROGRAM";
 /// The error for a volume that no node has; it follows the volume's name. The script prints it in
 /// double quotes, so it must not contain `"`, `$`, a backslash or a backtick.
 pub const MISSING_VOLUME: &str = "is on no node here: copy it with 'swarm import --volumes' while \
-    its service runs there, or see docs/guides/migrate.md to copy it by hand or to start empty";
+    its service runs there, or see docs/reference/import.md to copy it by hand or to start empty";
 
 /// Variables with which a script uses this program and the same daemon.
 pub type Environment = [(&'static str, OsString); 2];

@@ -103,7 +103,7 @@ mod tests {
             (TRAEFIK, "docs/reference/routes.md"),
             (TRAEFIK, "scripts/lib.sh"),
             (BUILDKIT, "crates/swarm/packaging/daemon.toml"),
-            (BUILDKIT, "docs/guides/builds.md"),
+            (BUILDKIT, "docs/guides/images.md"),
             (BUILDKIT, "docs/reference/cli/daemon.md"),
             (BUILDKIT, "docs/reference/settings.md"),
             (BUILDKIT, "scripts/buildkit"),
