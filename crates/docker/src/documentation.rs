@@ -11,7 +11,7 @@ const HEAD: &str = "\
 Swarm serves the Docker Engine API for a cluster and its tasks, versions 1.24 to 1.52. These clients are
 tested without changes: the `docker` command line 20.10 and 28 with `docker stack deploy`, docker-py,
 aiodocker, dockerode, Ansible's `community.docker` modules for swarm mode, Testcontainers for Python and Node.js,
-Prometheus' service discovery, Traefik's swarm provider, and Portainer's agent. [Traefik and Portainer](../guides/tools.md)
+Prometheus' service discovery, Traefik's swarm provider, and Portainer's agent. [Traefik and Portainer](../guides/own-proxy.md)
 says how to run these.
 
 - The socket is `/run/swarm/docker.sock`, and also `/var/run/docker.sock` where no Docker Engine has it.
@@ -20,7 +20,7 @@ says how to run these.
 - A container that mounts `/var/run/docker.sock` gets a socket of its own with the API of its node, also where a
   Docker Engine runs. The socket works again after a restart of the daemon; calls in between wait up to 30 s.
 - That socket has an admin's rights, unless the label `swarm.api` says `read` or `deploy`: see
-  [the rights of a container](../guides/tools.md#the-rights-of-a-container).
+  [the rights of a container](../guides/own-proxy.md#the-rights-of-a-container).
 - Services that mount `/var/lib/docker/volumes` get the volumes of their node, in the same layout.
 - A manager serves everything. A worker serves its own containers, images and volumes.
 - Unlike in Docker, a task with a `single` [volume](volumes.md) waits for the node of that volume. Labels for backups and

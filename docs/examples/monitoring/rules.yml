@@ -1,5 +1,5 @@
-# The managers judge the cluster, and all of them report the same problems: docs/guides/alerts.md. The other rules
-# cover what only Prometheus sees.
+# The managers judge the cluster, and all of them report the same problems: docs/guides/monitoring.md. The other
+# rules cover what only Prometheus sees.
 groups:
   - name: swarm
     rules:
