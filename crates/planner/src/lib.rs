@@ -18,16 +18,25 @@
 //!
 //! The top-level modules form no import cycle, which the layout test checks. From the lowest layer up:
 //!
-//! | layer | modules |
+//! | module | subject |
 //! |---|---|
-//! | facts that all stages share | `constraint`, `mounts`, `slots`, `stack`, `disruption`, `plan_builder` and the other single files |
-//! | whether a node can run a task | `fit` |
-//! | data, and operations on it | `volumes` |
-//! | addresses and nodes for tasks | `allocate`, `schedule` |
-//! | conflicts of a changed spec | `review` |
-//! | tasks of services | `orchestrate` |
-//! | stacks | `deployment` |
-//! | entry points | `admission`, `round`, `problems`, `forecast` |
+//! | `facts` | what all stages read: constraints, mounts, slots, sidecars |
+//! | `plan` | the changes of a round, their builder, and the disruption budget |
+//! | `fit` | whether a node can run a task |
+//! | `proxy` | the proxy's service, the status of routes, and request counts |
+//! | `stack_removal` | the order in which the services of a stack are removed |
+//! | `restore` | the data of a cluster that is restored from a backup |
+//! | `volumes` | where data is, and its moves, backups and failovers |
+//! | `fork` | stacks that start on copies of another stack's data |
+//! | `allocate` | subnets, addresses and ports |
+//! | `schedule` | the scheduler: a node for each task |
+//! | `review` | conflicts of a changed spec |
+//! | `orchestrate` | the tasks of services: creation, updates, restarts, eviction and deletion |
+//! | `deployment` | releases and rollbacks of stacks |
+//! | `timeline` | the earlier state to which each volume goes back |
+//! | `admission` | entry point for new specs |
+//! | `round` | entry point for the leader: runs the stages for what has changed |
+//! | `problems` | entry point for what is wrong, and for the forecast of a host's loss |
 //!
 //! The leader's driver proposes the changes, retries and waits.
 //!
@@ -80,52 +89,20 @@
 
 mod admission;
 mod allocate;
-mod bindings;
-mod comparison;
-mod constraint;
 mod deployment;
-mod dirty;
-mod disruption;
-mod ended;
-mod evict;
-mod fencing;
-mod first_run;
+mod facts;
 mod fit;
-mod forecast;
 mod fork;
-mod given;
-mod isolation;
-mod known_image;
-mod mounts;
-mod needs;
-mod node_names;
-mod one_shot;
 mod orchestrate;
 mod plan;
-mod plan_builder;
-mod platform;
 mod problems;
 mod proxy;
-mod reap;
-mod rebalance;
-mod removal;
-mod requests;
 mod restore;
 mod review;
 mod round;
-mod route_status;
-mod scale_up_cursor;
 mod schedule;
-mod sidecars;
-mod sizes;
-mod slots;
-mod stack;
-#[cfg(test)]
-mod testing;
+mod stack_removal;
 mod timeline;
-mod timing;
-mod verdicts;
-mod versions;
 mod volumes;
 
 pub use admission::image_metadata::{ImageReadings, images_to_read};
@@ -135,6 +112,7 @@ pub use admission::{
     authorize_write, retry_warnings,
 };
 pub use allocate::default_mtu;
+pub use deployment::secret_versions::{Rotation, Version, rotation};
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, ReplacedBinds,
     RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, release_stage,
@@ -142,16 +120,17 @@ pub use deployment::{
 };
 pub use deployment::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
 pub use deployment::{ImageUse, Urgency, image_uses, revisions_in_history};
-pub use dirty::{Dirty, Scope};
-pub use disruption::{OverBudget, check_disruption, drain_members};
-pub use forecast::forecast;
+pub use facts::sidecars::review_sidecars;
+pub use facts::slots::TaskCounts;
 pub use orchestrate::desired::replaced_tasks;
+pub use plan::disruption::{OverBudget, check_disruption, drain_members};
 pub use plan::{MAX_CHANGES, Plan, Why};
+pub use problems::forecast::forecast;
 pub use problems::observations::Observations;
 pub use problems::{cluster_backup_faults, problems};
+pub use proxy::requests::RequestHistory;
+pub use proxy::route_status::{add_requests, route_statuses};
 pub use proxy::{ProxyRefusal, check_proxy};
-pub use removal::remove_stack;
-pub use requests::RequestHistory;
 pub use restore::{
     RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
     catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,
@@ -160,13 +139,11 @@ pub use restore::{
 pub use review::conflicts::{ConflictPolicy, check_heartbeat};
 pub use review::route_auth::closed_routes;
 pub use review::scheduled_jobs::check_scheduled_job;
+pub use round::dirty::{Dirty, Scope};
 pub use round::{plan, round};
-pub use route_status::{add_requests, route_statuses};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
-pub use sidecars::review_sidecars;
-pub use slots::TaskCounts;
+pub use stack_removal::remove_stack;
 pub use timeline::{ChoiceError, ChoiceRequest, choose_states, repositories_to_read};
-pub use versions::{Rotation, Version, rotation};
 pub use volumes::automatic::export_warnings;
 pub use volumes::history::history_policies;
 pub use volumes::history_status::{HistoryStatus, history_statuses};

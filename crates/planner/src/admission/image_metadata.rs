@@ -14,7 +14,7 @@ use swarm_types::{Change, IdSource, Sensitive, Service};
 
 use super::{AdmissionContext, Rejection, Submission, screen, spec};
 use crate::deployment::{BindRestarts, DeployDraft, images};
-use crate::known_image::is_paused_unread;
+use crate::facts::known_image::is_paused_unread;
 
 /// For each image reference, its metadata, or why the manager could not read it.
 pub type ImageReadings = BTreeMap<String, Result<ImageMetadata, String>>;

@@ -5,7 +5,7 @@
 //! | step | looks at | file |
 //! |---|---|---|
 //! | rewriting | each submitted spec of a fork | [`crate::fork`] |
-//! | sizes | each submitted spec | [`crate::sizes`] |
+//! | sizes | each submitted spec | [`crate::facts::size_limits`] |
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
 //! | image metadata | each submitted spec | `image_metadata` |
 //! | rights and quota | the effect on the state | `rights` |

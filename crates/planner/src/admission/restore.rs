@@ -14,8 +14,8 @@ use super::{AdmissionContext, Rejection, check_deployment, screen};
 use crate::deployment::jobs::no_migration_runs;
 use crate::deployment::restore::plan_specs;
 use crate::deployment::{DeployPlan, is_stack_stopped};
-use crate::removal;
-use crate::stack::newest;
+use crate::facts::stack::newest;
+use crate::stack_removal;
 use crate::volumes::VolumeDecision;
 use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL};
 use crate::volumes::group::VolumeGroup;
@@ -176,7 +176,8 @@ fn targets(
 
 fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), String> {
     let stack = &request.stack.name;
-    if let Some(why) = removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
+    if let Some(why) =
+        stack_removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
     {
         return Err(why);
     }

@@ -16,9 +16,9 @@ use swarm_types::validate::{Spec, Validated, validate};
 use swarm_types::{IdSource, Service, defaults};
 
 use super::{AdmissionContext, Rejection, Submission};
+use crate::facts::size_limits;
 use crate::fork::files::{rewrite_service, rewrite_stack};
 use crate::review::effect::is_scaled_down;
-use crate::sizes;
 
 /// A kind of spec that deployers submit.
 pub trait Submitted: Spec + Labeled + Default {
@@ -158,7 +158,7 @@ fn stack(
         inactive_services.len(),
         external_volumes.len(),
     ] {
-        sizes::check_count("", count)
+        size_limits::check_count("", count)
             .map_err(|fault| invalid(format!("stack is too large: a section{fault}")))?;
     }
     let mut names = BTreeSet::new();
@@ -224,7 +224,7 @@ fn not_supported(field: Option<impl std::fmt::Display>) -> Result<(), Rejection>
 
 impl Submitted for ServiceSpec {
     fn check_sizes(&self) -> Result<(), String> {
-        sizes::check("swarm.v1.ServiceSpec", &v1::ServiceSpec::from(self))
+        size_limits::check("swarm.v1.ServiceSpec", &v1::ServiceSpec::from(self))
     }
 
     fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
@@ -235,7 +235,7 @@ impl Submitted for ServiceSpec {
 
 impl Submitted for NetworkSpec {
     fn check_sizes(&self) -> Result<(), String> {
-        sizes::check("swarm.v1.NetworkSpec", &v1::NetworkSpec::from(self))
+        size_limits::check("swarm.v1.NetworkSpec", &v1::NetworkSpec::from(self))
     }
 
     fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
@@ -249,7 +249,7 @@ impl Submitted for NetworkSpec {
 /// Validation bounds the data of secrets and configs.
 impl Submitted for SecretSpec {
     fn check_sizes(&self) -> Result<(), String> {
-        sizes::check("swarm.v1.SecretSpec", &v1::SecretSpec { data: None, ..self.into() })
+        size_limits::check("swarm.v1.SecretSpec", &v1::SecretSpec { data: None, ..self.into() })
     }
 
     fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
@@ -259,7 +259,10 @@ impl Submitted for SecretSpec {
 
 impl Submitted for ConfigSpec {
     fn check_sizes(&self) -> Result<(), String> {
-        sizes::check("swarm.v1.ConfigSpec", &v1::ConfigSpec { data: Vec::new(), ..self.into() })
+        size_limits::check(
+            "swarm.v1.ConfigSpec",
+            &v1::ConfigSpec { data: Vec::new(), ..self.into() },
+        )
     }
 }
 

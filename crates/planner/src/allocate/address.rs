@@ -12,7 +12,7 @@ use swarm_types::spec::network::IpamConfig;
 use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{Network, NetworkId};
 
-use crate::plan_builder::{Missing, PlanBuilder};
+use crate::plan::builder::{Missing, PlanBuilder};
 
 /// The addresses of one link or service on a network, IPv4 first. Those that it `had` stay, unless
 /// `wanted` asks for others.

@@ -3,7 +3,7 @@
 //!
 //! An address returns to its pool when the agent has confirmed the end of its task. The state
 //! rejects an address, identifier or port that belongs to another object, so an outdated plan does
-//! no harm. [`crate::given::Given`] contains the allocations of the present plan.
+//! no harm. [`crate::plan::allocations`] has those of the current plan.
 
 mod address;
 mod network;

@@ -11,7 +11,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::network::{ENCRYPTED, IpamConfig, MTU, NetworkSpec, largest_mtu};
 use swarm_types::{Change, Cluster, Expect, Expected, Network, ObjectId, Reason};
 
-use crate::plan_builder::PlanBuilder;
+use crate::plan::builder::PlanBuilder;
 
 /// MTU of the underlay, if no node has reported one.
 const DEFAULT_MTU: u32 = 1500;

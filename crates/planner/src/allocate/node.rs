@@ -4,7 +4,7 @@ use swarm_types::object::node::NodeAttachment;
 use swarm_types::{Change, Expect, Expected, Node, ObjectId, Reason};
 
 use super::address::take;
-use crate::plan_builder::PlanBuilder;
+use crate::plan::builder::PlanBuilder;
 
 /// Gives the node an address on the ingress network, unless it has one.
 pub(crate) fn node(builder: &mut PlanBuilder<'_>, node: &Node) {

@@ -11,7 +11,7 @@ use swarm_types::{Change, NetworkId, ObjectId, Reason, Service};
 
 use super::address::take_all;
 use super::task::holds;
-use crate::plan_builder::{Missing, PlanBuilder, decided_service};
+use crate::plan::builder::{Missing, PlanBuilder, decided_service};
 
 /// Range of published ports for services that do not choose one.
 const CHOSEN_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;

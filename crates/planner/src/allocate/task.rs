@@ -13,8 +13,8 @@ use swarm_types::{
 };
 
 use super::address::take_all;
-use crate::constraint::has_node;
-use crate::plan_builder::{Missing, PendingTask, PlanBuilder, TargetGroup};
+use crate::facts::constraint::has_node;
+use crate::plan::builder::{Missing, PendingTask, PlanBuilder, TargetGroup};
 use crate::volumes::folders::Home;
 
 /// Allocates for the tasks of a service in state NEW.

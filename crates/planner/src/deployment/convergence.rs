@@ -18,9 +18,9 @@ use swarm_types::{ClusterTime, Service, Task, TaskState};
 use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict};
 use super::later_changes::LaterChanges;
-use crate::disruption::OverBudget;
+use crate::facts::slots::eligibility::no_suitable_node;
 use crate::orchestrate::budget::blocked_update;
-use crate::slots::eligibility::no_suitable_node;
+use crate::plan::disruption::OverBudget;
 
 /// A task that stops within this time is not worth a line of output.
 const QUICK_STOP: Duration = Duration::from_secs(2);

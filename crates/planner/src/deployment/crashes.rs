@@ -9,8 +9,8 @@ use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{ClusterTime, Service, Task};
 
 use super::health::Health;
+use crate::facts::slots::ServiceSlots;
 use crate::orchestrate::dependencies::unmet_dependency;
-use crate::slots::ServiceSlots;
 
 /// What the crashes of a service mean for its verdict.
 pub(super) enum Crashes<'v> {

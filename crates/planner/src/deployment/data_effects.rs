@@ -8,9 +8,9 @@ use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, 
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Task, TaskState};
 
-use crate::mounts::{concurrency, users_of};
+use crate::facts::mounts::{concurrency, users_of};
+use crate::facts::sidecars::chain;
 use crate::orchestrate::surplus_members;
-use crate::sidecars::chain;
 use crate::volumes::members::{has_data, planned_volumes};
 use crate::volumes::pool::pending_conversions;
 use crate::volumes::protection::Protection;

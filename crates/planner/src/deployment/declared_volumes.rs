@@ -9,7 +9,7 @@ use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::{Role, Volume};
 
 use super::DeployPlan;
-use crate::mounts::users_of;
+use crate::facts::mounts::users_of;
 
 /// Adds the volumes whose declaration differs between `view` and `after`.
 pub(super) fn add_to(plan: &mut DeployPlan, view: &Snapshot, after: &Snapshot) {

@@ -25,12 +25,12 @@ use super::replaced_binds::BindRestarts;
 use super::restarts::{keeps_replicas, restarts_with};
 use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
+use crate::facts::known_image::is_paused_unread;
+use crate::facts::one_shot::{is_cancelled, is_migration, is_undone};
+use crate::facts::slots::{ServiceSlots, has_stopped_slot};
+use crate::facts::stack::{is_same_release, newest, services_of};
 use crate::fork;
-use crate::known_image::is_paused_unread;
-use crate::one_shot::{is_cancelled, is_migration, is_undone};
 use crate::review::conflicts::ConflictPolicy;
-use crate::slots::{ServiceSlots, has_stopped_slot};
-use crate::stack::{is_same_release, newest, services_of};
 use crate::volumes::declaration::Declarer;
 use crate::volumes::images::{order_again, release_warning};
 
@@ -124,7 +124,7 @@ impl<'v> DeployDraft<'v> {
         release.declarer = Some(Declarer { files: Some(stack), is_admin: caller.is_admin() });
         let view = release.view;
         let progress_deadline = options.progress_deadline;
-        if let Some(removal) = crate::removal::in_progress(view, &stack.name) {
+        if let Some(removal) = crate::stack_removal::in_progress(view, &stack.name) {
             return Ok(DeployPlan { blocked_by: Some(removal), ..DeployPlan::default() });
         }
         let provenance = stack.provenance.clone();

@@ -34,11 +34,11 @@ use super::health::{Health, Verdict};
 use super::request_watch::{self, Look, Phase};
 use super::{rollback, service_of};
 use crate::RequestHistory;
+use crate::facts::sidecars::has_yet_to_follow;
+use crate::facts::slots::restart::{stays_interrupted, was_cut_off};
+use crate::facts::stack::is_same_release;
 use crate::orchestrate::dependencies::awaited_services;
-use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::sidecars::has_yet_to_follow;
-use crate::slots::restart::{stays_interrupted, was_cut_off};
-use crate::stack::is_same_release;
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// Plans all active deployments. Returns when to plan them again; `None` if none is active.
 pub(crate) fn plan(

@@ -13,7 +13,7 @@ use swarm_types::spec::stack::StackSpec;
 use swarm_types::text::nearest_name;
 
 use super::DeployError;
-use crate::mounts::{Mounter, concurrency};
+use crate::facts::mounts::{Mounter, concurrency};
 use crate::volumes::members::slot_numbers;
 
 /// Refuses a missing volume under Compose's rules. Docker's `stack deploy` creates it, so under those rules

@@ -11,8 +11,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Node, NodeId};
 
 use super::DeployError;
-use crate::constraint;
-use crate::node_names::hostname;
+use crate::facts::constraint;
+use crate::facts::node_names::hostname;
 use crate::volumes::folders::Home;
 
 /// The target of a move that removes the tie.

@@ -16,15 +16,15 @@ use swarm_types::verdict::{MAX_FAILURES, PastFailure};
 use swarm_types::{ClusterTime, Service, ServiceKind, Task, TaskState};
 
 use super::crashes::Crashes;
+use crate::facts::sidecars;
+use crate::facts::slots::eligibility::no_suitable_node;
+use crate::facts::slots::granted::Drain;
+use crate::facts::slots::{ServiceSlots, Slot, serves};
+use crate::facts::timing::is_over;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
-use crate::sidecars;
-use crate::slots::eligibility::no_suitable_node;
-use crate::slots::granted::Drain;
-use crate::slots::{ServiceSlots, Slot, serves};
-use crate::timing::is_over;
-use crate::verdicts;
+use crate::orchestrate::verdicts;
 use crate::volumes::operations::release_point;
 
 /// The slots of a service, with their failures since a change.

@@ -8,8 +8,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Deployment, Node, NodeId, Service, ServiceId, TaskState};
 
 use super::previous;
+use crate::facts::sidecars;
 use crate::fit::services::suits;
-use crate::sidecars;
 use crate::volumes::group::VolumeGroup;
 
 /// How soon a spec may need its image.

@@ -16,7 +16,7 @@ use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
 use super::restore::spec_at_fork;
 use super::view::drifted_services;
 use super::{DeployError, is_undone, moved_tags, service_of};
-use crate::stack::{newest, services_of};
+use crate::facts::stack::{newest, services_of};
 
 /// Completes the images of a stack whose specs are validated. Returns warnings.
 ///

@@ -7,10 +7,10 @@ use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
 use swarm_types::{Expect, Expected, ObjectId, Service};
 
-use crate::node_names::removal_command;
-use crate::one_shot::{is_cancelled, is_migration};
-use crate::plan_builder::UnmetDependency;
-use crate::stack::services_of;
+use crate::facts::node_names::removal_command;
+use crate::facts::one_shot::{is_cancelled, is_migration};
+use crate::facts::stack::services_of;
+use crate::plan::builder::UnmetDependency;
 
 /// Holds back the new tasks of a job whose run a rollback has cancelled.
 pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {

@@ -37,6 +37,7 @@ mod retention;
 mod rollback;
 mod rollback_rules;
 mod run_state;
+pub(crate) mod secret_versions;
 mod serving;
 mod view;
 

@@ -19,8 +19,8 @@ use swarm_types::{Node, Role, ServiceId, Volume};
 
 use super::images::{gets_host_access, may_take, released_spec};
 use super::{DeployError, service_of};
-use crate::constraint;
-use crate::stack::services_of;
+use crate::facts::constraint;
+use crate::facts::stack::services_of;
 use crate::volumes::members::planned_volumes;
 
 /// An image that the stack already has for a tag.

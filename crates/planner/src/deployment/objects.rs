@@ -12,7 +12,7 @@ use swarm_types::spec::{Annotations, EXTERNAL_LABEL};
 use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
 
 use super::DeployError;
-use crate::versions::{Version, older, rotation};
+use crate::deployment::secret_versions::{Version, older, rotation};
 
 /// Changes of the objects that services refer to.
 #[derive(Default)]

@@ -6,9 +6,9 @@ use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
 use super::{DeployError, DeploymentState, service_of};
-use crate::one_shot::{is_cancelled, is_undone};
-use crate::slots::{ServiceSlots, is_finished};
-use crate::stack::{is_same_release, newest, services_of};
+use crate::facts::one_shot::{is_cancelled, is_undone};
+use crate::facts::slots::{ServiceSlots, is_finished};
+use crate::facts::stack::{is_same_release, newest, services_of};
 
 fn is_named(stack: &StackSpec, service: &str) -> bool {
     stack.services.iter().any(|it| it.spec.annotations.name == service)

@@ -20,14 +20,14 @@ use swarm_types::{
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::run_state::is_stack_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, data_effects, declared_volumes, retention};
-use crate::first_run::corrected_kind;
-use crate::one_shot::{is_cancelled, is_undone};
+use crate::facts::one_shot::{is_cancelled, is_undone};
+use crate::facts::sidecars::chain;
+use crate::facts::slots::ServiceSlots;
+use crate::facts::stack::{is_same_release, is_unfinished, newest, services_of};
 use crate::orchestrate::desired::replaced_tasks;
+use crate::orchestrate::first_run::corrected_kind;
 use crate::review::conflicts::{Conflict, ConflictPolicy, Review, review};
 use crate::review::effect::{Effect, Files};
-use crate::sidecars::chain;
-use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, is_unfinished, newest, services_of};
 use crate::volumes::declaration::Declarer;
 use crate::volumes::writers::written;
 

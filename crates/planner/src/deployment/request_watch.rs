@@ -14,8 +14,8 @@ use swarm_types::{ClusterTime, Deployment, Service};
 
 use super::service_of;
 use crate::RequestHistory;
-use crate::requests::error_rate::{self, Finding, MIN_REQUESTS};
-use crate::slots::ServiceSlots;
+use crate::facts::slots::ServiceSlots;
+use crate::proxy::requests::error_rate::{self, Finding, MIN_REQUESTS};
 
 /// Polling interval for the request counts, whose changes cause no events.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);

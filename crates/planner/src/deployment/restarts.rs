@@ -6,9 +6,9 @@ use swarm_state::Snapshot;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{Service, ServiceKind};
 
-use crate::sidecars::chain;
-use crate::slots::ServiceSlots;
-use crate::stack::newest;
+use crate::facts::sidecars::chain;
+use crate::facts::slots::ServiceSlots;
+use crate::facts::stack::newest;
 
 /// Whether the service has tasks before and after it gets `spec`. Otherwise no change restarts it.
 pub(super) fn keeps_replicas(present: &Service, spec: &ServiceSpec) -> bool {

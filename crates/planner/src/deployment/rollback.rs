@@ -33,11 +33,11 @@ use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, old_secrets,
     previous, service_of,
 };
+use crate::facts::slots::ServiceSlots;
+use crate::facts::stack::{is_same_release, newest, services_of, was_only_awaited};
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
-use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, newest, services_of, was_only_awaited};
 use crate::volumes::images::{order_again, return_warning, successor, unrecorded_return_warning};
 
 /// The state to which a user returns a stack.

@@ -13,10 +13,10 @@ use swarm_types::{
 
 use super::deploy::is_revival;
 use super::jobs::no_migration_runs;
-use crate::removal;
+use crate::facts::stack::{newest, services_of};
 use crate::review::effect::Effect;
 use crate::review::writers::beside_repairs;
-use crate::stack::{newest, services_of};
+use crate::stack_removal;
 use crate::volumes::backup_hook;
 
 /// The changes that stop or start a stack, for one group.
@@ -114,7 +114,8 @@ pub(crate) fn stays_stopped(service: &Service) -> Option<Notice> {
 
 /// The services that stop and start with the stack. As in Compose, a user's one-off command continues.
 fn members<'v>(view: &'v Snapshot, stack: &str) -> Result<Vec<&'v Service>, RunStateError> {
-    if let Some(why) = removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
+    if let Some(why) =
+        stack_removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
     {
         return Err(RunStateError::Busy(why));
     }

@@ -6,8 +6,8 @@ use swarm_types::object::deployment::{DeployAction, DeploymentState, ReleaseStag
 use swarm_types::{Deployment, Service, Task, Timestamp};
 
 use super::service_of;
+use crate::facts::slots::ServiceSlots;
 use crate::route_statuses;
-use crate::slots::ServiceSlots;
 
 /// The release is pending until each slot of the changed servers has a ready new task, and their routes lack
 /// nothing. It stays so if it changes no server with tasks. `now` decides whether certificates are valid.

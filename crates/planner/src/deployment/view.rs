@@ -15,9 +15,9 @@ use swarm_types::spec::service::ServiceSpec;
 use super::health::Health;
 use super::restore::offers_data_rollback;
 use super::{previous, service_of};
-use crate::one_shot::is_undone;
-use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, newest, services_of};
+use crate::facts::one_shot::is_undone;
+use crate::facts::slots::ServiceSlots;
+use crate::facts::stack::{is_same_release, newest, services_of};
 
 /// The view of a deployment. It lists the services that change or are watched, the jobs that a
 /// rollback cancelled, and the services that have gone down since it completed.

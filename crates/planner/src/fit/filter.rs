@@ -11,7 +11,7 @@ use super::generic;
 use super::node_info::{NodeInfo, Port};
 use super::requirements::{Needs, Requirements};
 use super::volume_rule::VolumeRule;
-use crate::platform;
+use crate::facts::platform;
 
 fn passes(filter: Filter, task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
     match filter {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn plugins_are_found_by_kind_and_name_with_or_without_the_tag() {
-        let mut node = crate::testing::node();
+        let mut node = crate::facts::testing::node();
         let needs = |kind, name| Needs { kind, name };
         assert!(has_plugin(&node, needs("Volume", "nfs")), "it reports no plug-ins at all");
 

@@ -12,7 +12,7 @@ use swarm_types::{LEVEL, Network, Node, ObjectId, Template};
 
 use super::node_info::{Port, host_ports};
 use super::volume_rule::{TaskVolumes, VolumeRule};
-use crate::constraint::Constraints;
+use crate::facts::constraint::Constraints;
 
 static NO_VOLUMES: TaskVolumes = TaskVolumes { mounts: Vec::new(), rule: VolumeRule::Any };
 

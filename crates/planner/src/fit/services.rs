@@ -9,7 +9,7 @@ use super::filter::{first_refusal, given};
 use super::generic::has_units;
 use super::node_info::{NodeSet, Use};
 use super::requirements::Requirements;
-use crate::{constraint, platform};
+use crate::facts::{constraint, platform};
 
 /// True if the node satisfies those requirements of a spec that do not depend on other tasks.
 pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::NodeId;
 use swarm_types::fault::{TaskFault, Tie};
 
-use crate::mounts::TrackedMount;
+use crate::facts::mounts::TrackedMount;
 
 /// The nodes that the volumes of a task allow.
 #[derive(Debug)]

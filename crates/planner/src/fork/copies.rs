@@ -13,7 +13,7 @@ use swarm_types::volume_policy::SHARED_LABEL;
 use swarm_types::{ClusterTime, IdSource, Meta, Volume, VolumeId};
 
 use super::names::Names;
-use crate::sizes;
+use crate::facts::size_limits;
 use crate::volumes::VolumeDecision;
 use crate::volumes::operations::restore::{RestoreRequest, start_restore};
 
@@ -41,7 +41,8 @@ pub(super) fn check(
         };
         return Err(format!("--data-from needs a new stack, but {stack} has {object}: {advice}"));
     }
-    sizes::check_count("", request.states.len()).map_err(|it| format!("the volume list{it}"))?;
+    size_limits::check_count("", request.states.len())
+        .map_err(|it| format!("the volume list{it}"))?;
     if request.states.is_empty() {
         return Err(format!("stack {source:.255} has no saved data to copy"));
     }

@@ -22,8 +22,8 @@ use swarm_types::volume_policy::HISTORY_LABEL;
 
 use super::names::Names;
 use super::{copies, payloads};
-use crate::isolation::may_name;
-use crate::mounts::is_unmanaged;
+use crate::facts::isolation::may_name;
+use crate::facts::mounts::is_unmanaged;
 
 /// Proxies that read these labels from the Docker API would give the fork the source's host names.
 const PROXY_LABEL_PREFIXES: [&str; 2] = ["traefik.", "caddy"];

@@ -12,7 +12,7 @@ mod payloads;
 use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceSpec;
 
-use crate::isolation;
+use crate::facts::isolation;
 
 /// Refuses a spec that breaks the isolation of a fork.
 pub(crate) fn check_service(view: &Snapshot, spec: &ServiceSpec) -> Result<(), String> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use swarm_types::{Change, ClusterTime, ObjectId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// How long the client has to read why its task ended.
 const RETENTION: Duration = Duration::from_secs(60);

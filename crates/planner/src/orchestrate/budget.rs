@@ -4,7 +4,7 @@ use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, Reason, Service};
 
 use super::desired::replaced_tasks;
-use crate::disruption::{
+use crate::plan::disruption::{
     Outlook, OverBudget, broken_slots, check_disruption, max_parallelism, runs, stop_order,
 };
 

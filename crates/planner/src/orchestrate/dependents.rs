@@ -15,7 +15,7 @@ use swarm_types::{ClusterTime, Reason, Service, ServiceKind, Task};
 
 use super::dependencies::is_met;
 use super::stopping::stop;
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// Stops the tasks of dependents that ran before the switch. `tasks` are those of `service`.
 pub(super) fn restart(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) {

@@ -16,9 +16,9 @@ use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
 use super::serve::{Served, Slots, serve};
 use super::stopping::{remove, stop};
-use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::slots::eligibility::Eligibility;
-use crate::slots::{Slot, nodes};
+use crate::facts::slots::eligibility::Eligibility;
+use crate::facts::slots::{Slot, nodes};
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// Plans one global service, on one node or on all.
 pub(super) fn service(

@@ -6,7 +6,7 @@ use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
 use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Timestamp};
 
 use super::scheduled_runs;
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// The present run, as its tasks show it.
 #[derive(Clone, Copy)]
@@ -40,7 +40,8 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
-    let runs_schedule = crate::isolation::runs_schedule(builder.view, &service.spec.annotations);
+    let runs_schedule =
+        crate::facts::isolation::runs_schedule(builder.view, &service.spec.annotations);
     if let Some(schedule) = service.spec.schedule().filter(|_| runs_schedule) {
         let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
         if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {

@@ -15,10 +15,10 @@ use super::job_status::{self, Next, Run};
 use super::replicated::free_numbers;
 use super::serve::{Slots, serve};
 use super::stopping::{remove, stop};
-use crate::mounts::concurrency;
-use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::slots::eligibility::Eligibility;
-use crate::slots::{Slot, nodes, restart, slots};
+use crate::facts::mounts::concurrency;
+use crate::facts::slots::eligibility::Eligibility;
+use crate::facts::slots::{Slot, nodes, restart, slots};
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// Plans a job that needs `total` completed tasks, and runs at most `at_once` of them in parallel.
 pub(super) fn replicated(

@@ -9,6 +9,9 @@ pub(crate) mod budget;
 pub(crate) mod dependencies;
 mod dependents;
 pub(crate) mod desired;
+mod ended_tasks;
+pub(crate) mod evict;
+pub(crate) mod first_run;
 mod global;
 mod job_status;
 mod jobs;
@@ -19,6 +22,7 @@ mod occupants;
 mod outage;
 mod predecessors;
 mod progress;
+pub(crate) mod reap;
 mod reconcile_slot;
 mod release_order;
 mod relocate;
@@ -33,6 +37,7 @@ mod serve;
 mod stopping;
 mod succession;
 mod update;
+pub(crate) mod verdicts;
 
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
@@ -46,7 +51,7 @@ use swarm_types::{Expect, Expected, NodeId, ObjectId, Reason, ServiceId, Task};
 
 use self::desired::DesiredService;
 use self::stopping::remove;
-use crate::plan_builder::PlanBuilder;
+use crate::plan::builder::PlanBuilder;
 
 /// Plans one service. `tasks` are all of its tasks, ordered by slot and age. With `only`, they are
 /// the tasks of a global service on that node.

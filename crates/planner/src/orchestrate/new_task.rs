@@ -10,9 +10,9 @@ use swarm_types::{
 use super::desired::DesiredService;
 use super::restart_delay;
 use crate::allocate;
-use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_service};
-use crate::slots::Slot;
-use crate::slots::restart::{self, Attempts};
+use crate::facts::slots::Slot;
+use crate::facts::slots::restart::{self, Attempts};
+use crate::plan::builder::{PendingTask, PlanBuilder, TargetGroup, decided_service};
 
 /// A new task in a slot.
 pub(super) struct NewTask<'a> {

@@ -10,7 +10,7 @@ use swarm_types::{ObjectId, Reason, Service, Task};
 
 use super::roll_forward::roll_forward;
 use super::stopping::stop;
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan::builder::{PlanBuilder, decided_service};
 use crate::volumes::images::refusal;
 
 /// Returns true after a decision. The service's tasks are then planned in the next round.

@@ -17,10 +17,10 @@ use super::desired::DesiredService;
 use super::serve::{Slots, serve};
 use super::stopping::stop;
 use super::update;
-use crate::constraint::{self, unmet_constraints};
-use crate::plan_builder::PlanBuilder;
-use crate::platform;
-use crate::slots::eligibility::Eligibility;
+use crate::facts::constraint::{self, unmet_constraints};
+use crate::facts::platform;
+use crate::facts::slots::eligibility::Eligibility;
+use crate::plan::builder::PlanBuilder;
 
 /// True if the task suits its node, and only an update of its service has excluded that node. A user who
 /// changes the node afterwards wants the task to leave.

@@ -9,7 +9,7 @@ use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Reason, Service, Task, TaskState, defaults};
 
-use crate::slots::serves;
+use crate::facts::slots::serves;
 
 /// Time that a service may need after its return until it answers.
 const RECOVERY: Duration = Duration::from_secs(30);

@@ -15,11 +15,11 @@ use super::desired::DesiredService;
 use super::occupants::{Occupants, Outgoing, Tenure};
 use super::outage;
 use super::succession::deadline;
-use crate::disruption::max_parallelism;
-use crate::plan_builder::PlanBuilder;
-use crate::sidecars::{is_replaced_with_primary, sidecars_of};
-use crate::slots::{Slot, restart};
-use crate::timing::{is_over, proxy_backoff, report_due};
+use crate::facts::sidecars::{is_replaced_with_primary, sidecars_of};
+use crate::facts::slots::{Slot, restart};
+use crate::facts::timing::{is_over, proxy_backoff, report_due};
+use crate::plan::builder::PlanBuilder;
+use crate::plan::disruption::max_parallelism;
 
 /// How long an update waits for the sidecars of a new task before it goes on to the next slot.
 const SIDECAR_TIMEOUT: Duration = Duration::from_secs(120);

@@ -13,12 +13,12 @@ use swarm_types::spec::service::{DependencyCondition, PublishMode};
 use swarm_types::spec::task::Reservations;
 use swarm_types::{Deployment, Service, Task, TaskState};
 
-use crate::constraint::has_node;
-use crate::needs::links;
-use crate::plan_builder::UnmetDependency;
-use crate::sidecars::{chain, has_yet_to_follow, is_live, task_chain};
-use crate::slots::{ServiceSlots, Slot};
-use crate::stack::{is_unfinished, newest, was_only_awaited};
+use crate::facts::constraint::has_node;
+use crate::facts::required_services::links;
+use crate::facts::sidecars::{chain, has_yet_to_follow, is_live, task_chain};
+use crate::facts::slots::{ServiceSlots, Slot};
+use crate::facts::stack::{is_unfinished, newest, was_only_awaited};
+use crate::plan::builder::UnmetDependency;
 
 /// The nearest dependency that restarts together with the service, and is not back yet.
 pub(super) fn restarting_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {

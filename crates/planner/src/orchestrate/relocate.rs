@@ -6,9 +6,9 @@ use swarm_types::{ClusterTime, Reason, Task};
 
 use super::desired::DesiredService;
 use super::new_task::NewTask;
-use crate::plan_builder::{PlanBuilder, decided_task};
+use crate::facts::slots::Slot;
+use crate::plan::builder::{PlanBuilder, decided_task};
 use crate::schedule::Move;
-use crate::slots::Slot;
 
 /// Creates the successor on the other node.
 pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, it: &Move<'_>) {

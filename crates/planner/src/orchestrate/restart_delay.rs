@@ -11,10 +11,10 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, Expect, Task};
 
-use crate::fencing::fenced_at;
-use crate::plan_builder::PlanBuilder;
-use crate::slots::granted::{STOP_MARGIN, stop_time};
-use crate::timing::MAX_CLOCK_SKEW;
+use crate::facts::slots::granted::{STOP_MARGIN, stop_time};
+use crate::facts::timing::MAX_CLOCK_SKEW;
+use crate::plan::builder::PlanBuilder;
+use crate::plan::fencing::fenced_at;
 
 /// Shortest limit for the wait for a predecessor.
 const MIN_STOP_TIMEOUT: Duration = Duration::from_secs(60);

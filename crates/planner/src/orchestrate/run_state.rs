@@ -16,12 +16,12 @@ use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Task, TaskStat
 use super::dependencies::is_met;
 use super::release_order::restarting_dependency;
 use super::stopping::stop;
-use crate::one_shot::is_cancelled;
-use crate::plan_builder::{PlanBuilder, UnmetDependency, decided_service};
-use crate::removal::{dependents, stopped_first};
-use crate::slots::granted::{STOP_MARGIN, stop_time};
-use crate::slots::is_finished;
-use crate::stack::newest;
+use crate::facts::one_shot::is_cancelled;
+use crate::facts::slots::granted::{STOP_MARGIN, stop_time};
+use crate::facts::slots::is_finished;
+use crate::facts::stack::newest;
+use crate::plan::builder::{PlanBuilder, UnmetDependency, decided_service};
+use crate::stack_removal::{dependents, stopped_first};
 
 /// Interval at which a stopped service looks at the tasks that must end before its own.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -10,9 +10,9 @@ use swarm_types::{Reason, Service, ServiceId};
 
 use super::desired::DesiredService;
 use super::new_task::NewTask;
-use crate::plan_builder::PlanBuilder;
-use crate::scale_up_cursor::ScaleUpCursor;
-use crate::slots::Slot;
+use crate::facts::slots::Slot;
+use crate::plan::builder::PlanBuilder;
+use crate::plan::scale_up_cursor::ScaleUpCursor;
 
 impl ScaleUpCursor {
     /// The range of remaining slots after a full plan: those of `fill` from index `made`, and the

@@ -2,8 +2,8 @@
 
 use swarm_types::{Change, Expect, Reason, Task, TaskState};
 
-use crate::ended::{self, drop_changes};
-use crate::plan_builder::PlanBuilder;
+use crate::orchestrate::ended_tasks::{self, drop_changes};
+use crate::plan::builder::PlanBuilder;
 
 /// Stops a task without creating a replacement.
 pub(super) fn stop(
@@ -35,7 +35,7 @@ pub(super) fn remove(
 pub(super) fn removal(task: &Task, reason: Reason) -> Vec<Change> {
     let mut changes =
         vec![Change::SetDesired { task: task.id, desired: TaskState::Remove, reason }];
-    if ended::is_over(task) {
+    if ended_tasks::is_over(task) {
         changes.extend(drop_changes(task));
     }
     changes

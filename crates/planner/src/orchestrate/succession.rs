@@ -22,9 +22,9 @@ use swarm_types::spec::service::UpdateOrder;
 use swarm_types::{ClusterTime, Task, TaskState};
 
 use crate::allocate::awaits_address;
-use crate::mounts::Mounter;
-use crate::slots::granted::Drain;
-use crate::slots::tasks_in;
+use crate::facts::mounts::Mounter;
+use crate::facts::slots::granted::Drain;
+use crate::facts::slots::tasks_in;
 
 /// How long a new task may wait for a node, since the last change of the reason.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);

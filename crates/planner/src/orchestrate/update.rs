@@ -27,15 +27,15 @@ use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::progress::{Due, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
-use crate::constraint::unmet_constraints;
-use crate::disruption::{self, broken_slots, max_parallelism};
-use crate::one_shot::is_migration;
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::facts::constraint::unmet_constraints;
+use crate::facts::one_shot::is_migration;
+use crate::facts::slots::Slot;
+use crate::facts::stack::newest;
+use crate::facts::timing::is_over;
+use crate::plan::builder::{PlanBuilder, decided_service};
+use crate::plan::disruption::{self, broken_slots, max_parallelism};
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
-use crate::slots::Slot;
-use crate::stack::newest;
-use crate::timing::is_over;
 use crate::volumes::images::blocks_return;
 
 /// Progress of the replacements in all slots of a service.

@@ -10,7 +10,7 @@ use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL};
 use swarm_types::{NodeId, Volume};
 
 use super::volumes;
-use crate::node_names::node_name;
+use crate::facts::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::usual_round_time;
 

@@ -17,9 +17,10 @@ use swarm_types::{ClusterTime, Deployment, Node, Service, Task, Volume};
 use super::observations::Observations;
 use super::wording::service_key;
 use super::{nodes, pools, survived, volumes};
-use crate::needs::{needed_by, needed_by_routes};
-use crate::slots::{Obstacle, ServiceSlots};
-use crate::{VolumeState, VolumeStatus, constraint};
+use crate::facts::constraint;
+use crate::facts::required_services::{needed_by, needed_by_routes};
+use crate::facts::slots::{Obstacle, ServiceSlots};
+use crate::{VolumeState, VolumeStatus};
 
 /// How long services may take to work again after an outage. After that, a failure is their own.
 const RECOVERY_TIME: Duration = Duration::from_secs(180);

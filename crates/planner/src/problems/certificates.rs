@@ -10,7 +10,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Timestamp, proxy};
 
 use super::wording::{fault, service_key};
-use crate::route_status::was_checked_too_early;
+use crate::proxy::route_status::was_checked_too_early;
 
 /// How long the first order may take without an error.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);

@@ -12,7 +12,7 @@ use swarm_types::{ClusterTime, NodeId};
 use super::nodes;
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
-use crate::node_names::node_name;
+use crate::facts::node_names::node_name;
 use crate::volumes::repository_refusal;
 
 /// How far the cluster's clock may be ahead before that is reported as a problem.

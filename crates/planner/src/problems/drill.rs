@@ -7,7 +7,7 @@ use swarm_types::drill::{ENDING, LIMITS};
 use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
 
 use super::wording::{fault, service_fault};
-use crate::isolation::skipped_in_drill;
+use crate::facts::isolation::skipped_in_drill;
 
 /// Replaces the problems that follow from a drill by warnings that name it.
 pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {

@@ -17,7 +17,7 @@ use super::observations::Observations;
 use super::survived::serves;
 use super::wording::service_key;
 use crate::VolumeStatus;
-use crate::needs::needed_by;
+use crate::facts::required_services::needed_by;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::first_round_delayed_until;
 

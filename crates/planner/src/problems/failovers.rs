@@ -12,7 +12,7 @@ use swarm_types::{ClusterTime, Service, Volume};
 use super::volumes::{key, lost_writes_key, of_volume, standby_cause};
 use super::wording::service_fault;
 use super::{expected, nodes};
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
 use crate::volumes::automatic::accepted_loss;
 use crate::volumes::failover::{blocker, few_managers};
 use crate::volumes::fails_over_by_itself;

@@ -11,6 +11,7 @@ mod dependencies;
 mod drill;
 mod expected;
 mod failovers;
+pub(crate) mod forecast;
 mod history;
 mod jobs;
 mod members;

@@ -17,7 +17,7 @@ use swarm_types::{Node, NodeId};
 use super::observations::Observations;
 use super::wording::{fault, in_words};
 use super::{pools, space};
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
 use crate::volumes::failover::is_pending;
 use crate::volumes::recovery::{forced_reset, is_stranded};
 use crate::{VolumeStatus, recovery_advice};

@@ -25,15 +25,16 @@ use super::{nodes, proxy, volumes};
 use crate::deployment::jobs::cancellation;
 use crate::deployment::previous;
 use crate::deployment::restore::offers_data_rollback;
-use crate::node_names::node_name;
-use crate::one_shot::is_undone;
+use crate::facts::node_names::node_name;
+use crate::facts::one_shot::is_undone;
+use crate::facts::slots::eligibility::no_suitable_node;
+use crate::facts::slots::{Obstacle, ServiceSlots, granted};
+use crate::facts::stack::newest;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
-use crate::slots::eligibility::no_suitable_node;
-use crate::slots::{Obstacle, ServiceSlots, granted};
-use crate::stack::newest;
+use crate::proxy::route_status;
 use crate::volumes::folders;
-use crate::{VolumeState, VolumeStatus, route_status};
+use crate::{VolumeState, VolumeStatus};
 
 /// How long a task may take to start while nothing fails: for the pull, and for the services that it
 /// depends on.

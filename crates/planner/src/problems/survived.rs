@@ -8,7 +8,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service};
 
 use super::causes::recent_switch;
-use crate::needs::needed_by;
+use crate::facts::required_services::needed_by;
 use crate::volumes::fails_over_by_itself;
 use crate::volumes::group::VolumeGroup;
 use crate::{VolumeState, VolumeStatus};

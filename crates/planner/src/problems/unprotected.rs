@@ -17,7 +17,7 @@ use super::observations::Observations;
 use super::volumes;
 use super::wording::{fault, in_words};
 use crate::VolumeStatus;
-use crate::mounts::{is_socket, users_of};
+use crate::facts::mounts::{is_socket, users_of};
 use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history;

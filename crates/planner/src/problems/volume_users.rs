@@ -14,8 +14,8 @@ use super::nodes;
 use super::volumes::{export, key, of_volume, removal};
 use super::wording::fault;
 use crate::VolumeStatus;
-use crate::mounts::Mounter;
-use crate::slots::is_finished;
+use crate::facts::mounts::Mounter;
+use crate::facts::slots::is_finished;
 use crate::volumes::instances::Instances;
 use crate::volumes::writers::{
     Data, WriterIndex, container_host, describe_several, how_to_mount, is_declared,

@@ -11,8 +11,8 @@ use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, ClusterTime, Service, TaskState};
 
-use crate::plan_builder::PlanBuilder;
-use crate::timing::{is_over, proxy_backoff};
+use crate::facts::timing::{is_over, proxy_backoff};
+use crate::plan::builder::PlanBuilder;
 
 /// The failed attempts to give the proxy the spec that it should have.
 pub(crate) struct FailedUpdate<'v> {

@@ -3,7 +3,7 @@
 use swarm_types::object::folder::FolderTie;
 use swarm_types::{Change, ObjectId, Reason};
 
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// Removes such ties once their node is declared down, so a worker that has survived keeps its services. A
 /// device holds no data, and the next assignment records another node.

@@ -9,7 +9,7 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::RecordedVolume;
-use crate::constraint::met;
+use crate::facts::constraint::met;
 
 /// The constraints that only lost nodes satisfy, and that the restored manager `here` may ignore.
 #[must_use]

@@ -15,7 +15,7 @@ use swarm_types::{Change, Refusal, Service};
 use super::effect::{Effect, is_scaled_down};
 use super::scheduled_jobs::check_scheduled_job;
 use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
-use crate::sidecars::review_sidecars;
+use crate::facts::sidecars::review_sidecars;
 use crate::volumes::{VolumeReview, folders, other_stacks, review_declared, review_kept};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
@@ -86,7 +86,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
     for (old, new) in effect.services() {
         let known = review.conflicts.len();
         if let Some(removal) =
-            crate::removal::in_progress(effect.before, new.spec.annotations.stack())
+            crate::stack_removal::in_progress(effect.before, new.spec.annotations.stack())
         {
             let refusal = format!("{removal}; try again when it is gone");
             review.record("service", &new.spec.annotations.name, Err::<Notices, _>(refusal));
@@ -289,7 +289,7 @@ pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &Servic
         warnings.extend(hosts::firewalls(view, spec));
     }
     warnings.extend(shared_ports(spec));
-    warnings.extend(crate::isolation::skipped_in_drill(view, spec));
+    warnings.extend(crate::facts::isolation::skipped_in_drill(view, spec));
     warnings.extend(hosts::proxy_ports(view, spec));
     warnings.extend(spec_warnings(spec).without(&known));
     warnings.extend(old.into_iter().flat_map(|old| changed_volumes(old, spec)));

@@ -17,8 +17,8 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::left_behind::{LeftData, Mounted, mounted, slots, stored};
-use crate::known_image::known_image;
-use crate::mounts::Mounter;
+use crate::facts::known_image::known_image;
+use crate::facts::mounts::Mounter;
 use crate::volumes::program::repository;
 use crate::volumes::writers::Data;
 

@@ -15,8 +15,8 @@ use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec}
 use swarm_types::{Node, defaults};
 
 use crate::allocate::should_encrypt;
-use crate::constraint;
-use crate::node_names::removal_command;
+use crate::facts::constraint;
+use crate::facts::node_names::removal_command;
 
 /// Rejects a published port if a process of any node listens on it, or a container without a
 /// service publishes it. Otherwise that process, such as sshd, would lose its clients.

@@ -3,7 +3,7 @@
 use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceSpec;
 
-use crate::constraint::unmet_constraints;
+use crate::facts::constraint::unmet_constraints;
 
 /// Checks an update of a job with a schedule. Such an update starts no run, so no task would show the mistake.
 ///

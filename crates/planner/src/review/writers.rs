@@ -11,8 +11,8 @@ use swarm_state::Snapshot;
 use swarm_types::{Change, Service, ServiceId};
 
 use super::effect::Effect;
-use crate::mounts::was_created_with_options;
-use crate::slots::is_finished;
+use crate::facts::mounts::was_created_with_options;
+use crate::facts::slots::is_finished;
 use crate::volumes::instances::Instances;
 use crate::volumes::program::repeats;
 use crate::volumes::writers::{

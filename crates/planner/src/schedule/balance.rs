@@ -20,10 +20,10 @@ use swarm_types::{
 };
 
 use super::decision_tree::Level;
+use crate::facts::sidecars::is_primary;
 use crate::fit::filter::first_refusal;
 use crate::fit::node_info::{NodeSet, used};
 use crate::fit::requirements::Requirements;
-use crate::sidecars::is_primary;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.
 const MIN_UPTIME: Duration = Duration::from_secs(60);

@@ -15,7 +15,7 @@ use swarm_types::Node;
 use swarm_types::constraint::{ENGINE_LABELS, NODE_LABELS, label_after};
 use swarm_types::spec::task::{Placement, PlacementPreference};
 
-use crate::constraint::label;
+use crate::facts::constraint::label;
 
 /// A suitable node with its rank. The smallest value is the best.
 #[derive(Clone, Copy)]

@@ -10,13 +10,13 @@ use swarm_types::spec::task::{GenericResource, Platform, Reservations};
 use swarm_types::{ClusterTime, Node, NodeId, Task};
 
 use super::Failures;
-use crate::bindings::NewBindings;
+use crate::facts::isolation;
 use crate::fit::filter::{first_refusal, has_plugin, is_free, volume_refusal};
 use crate::fit::generic;
 use crate::fit::node_info::{NodeInfo, NodeSet, Port, host_ports};
 use crate::fit::requirements::Requirements;
 use crate::fit::volume_rule::TaskVolumes;
-use crate::isolation;
+use crate::plan::bindings::NewBindings;
 
 /// Whether one node can run a task.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -17,7 +17,7 @@ use crate::fit::generic::may_use;
 use crate::fit::node_info::{NodeInfo, Overlap, host_ports, used, waits};
 use crate::fit::requirements::Requirements;
 use crate::fit::volume_rule::TaskVolumes;
-use crate::plan_builder::PlanBuilder;
+use crate::plan::builder::PlanBuilder;
 
 /// The data of a task for computing the overlap.
 #[derive(Clone, Copy)]

@@ -27,12 +27,12 @@ pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
 pub(crate) use in_place::has_capacity;
 
+use crate::facts::isolation;
+use crate::facts::sidecars::is_primary;
 use crate::fit::filter::{first_refusal, given, has_capacity as fits, unplaced};
 use crate::fit::node_info::{NodeInfo, NodeSet, Overlap, UNUSED, Use};
 use crate::fit::requirements::Requirements;
-use crate::isolation;
-use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
-use crate::sidecars::is_primary;
+use crate::plan::builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::volumes::failover::awaited_tasks;
 use crate::volumes::placement::{has_folders, may_have_volumes};
 use decision_tree::{Branch, Candidate, Level};

@@ -9,11 +9,11 @@ use swarm_types::fault::Filter;
 use swarm_types::{Change, Expect, Expected, Node, NodeId, ObjectId, Reason, ServiceId, Template};
 
 use super::{ASSIGNED, Charges, Failures, confirm, spread, take_over};
+use crate::facts::mounts::Mounter;
 use crate::fit::filter::{first_refusal, given};
 use crate::fit::requirements::Requirements;
 use crate::fit::volume_rule::{TaskVolumes, VolumeRule};
-use crate::mounts::Mounter;
-use crate::plan_builder::{PendingTask, PlanBuilder};
+use crate::plan::builder::{PendingTask, PlanBuilder};
 use crate::volumes::creation::new_volume;
 use crate::volumes::members::nodes_of_others;
 

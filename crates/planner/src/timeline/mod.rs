@@ -24,7 +24,7 @@ use swarm_types::timeline::{
 };
 use swarm_types::{NodeId, Timestamp};
 
-use crate::stack::services_of;
+use crate::facts::stack::services_of;
 use crate::volumes::group::VolumeGroup;
 use crate::{VolumeStatus, deployment_view, volume_statuses};
 pub use error::ChoiceError;

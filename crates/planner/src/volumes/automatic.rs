@@ -12,7 +12,7 @@ use swarm_state::Snapshot;
 use swarm_types::{Service, Volume};
 
 use super::pool::is_empty;
-use crate::mounts::{Mounter, is_anonymous, users_of};
+use crate::facts::mounts::{Mounter, is_anonymous, users_of};
 
 /// Why no backup or snapshot has [`Ephemeral`] data.
 pub(crate) const WHY_EPHEMERAL: &str = "it has no named volume, and is deleted with its task";

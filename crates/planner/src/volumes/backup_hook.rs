@@ -7,8 +7,8 @@ use swarm_state::Snapshot;
 use swarm_types::fault::OperationFault;
 use swarm_types::{ClusterTime, Service, Volume};
 
-use crate::mounts::users_of;
-use crate::slots::serves;
+use crate::facts::mounts::users_of;
+use crate::facts::slots::serves;
 
 /// The services in whose tasks the command may run; empty for a volume without one.
 fn hosts<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Service> {

@@ -12,8 +12,8 @@ use swarm_types::{Meta, Node, Volume, VolumeId};
 
 use super::declaration::declared_labels;
 use super::locate::discover;
-use crate::constraint;
-use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, users_of};
+use crate::facts::constraint;
+use crate::facts::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, users_of};
 
 /// The scope for a volume that these specs mount, if the managers do not track it yet.
 pub(crate) fn initial_scope<'s>(

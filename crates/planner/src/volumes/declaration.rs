@@ -16,10 +16,10 @@ use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{Change, ServiceId, Volume};
 
 use super::labels::check_scope;
-use super::release::slots_in;
+use super::removal::slots_in;
 use super::review::scope_change;
-use crate::mounts::{Mounter, TrackedMount};
-use crate::sizes::check_volume_labels;
+use crate::facts::mounts::{Mounter, TrackedMount};
+use crate::facts::size_limits::check_volume_labels;
 
 type Labels = BTreeMap<String, String>;
 

@@ -27,8 +27,8 @@ use super::group::{VolumeGroup, tasks_of};
 use super::locate::locate;
 use super::standby::{missing_second_node, standby_problem};
 use super::target::check_target;
-use crate::fencing::FENCE_MARGIN;
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
+use crate::plan::fencing::FENCE_MARGIN;
 
 /// Time that a host gets to boot after the quorum has returned.
 const QUORUM_DELAY: Duration = Duration::from_secs(120);

@@ -16,12 +16,12 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Node, NodeId, Service, Task, TaskState, Template};
 
 use super::members::slot_numbers;
-use crate::bindings::{NewBindings, binding, use_of};
-use crate::constraint;
+use crate::facts::constraint;
+use crate::facts::mounts::{Mounter, concurrency};
+use crate::facts::node_names::{activation, hostname, node_name};
 use crate::fit::services::suits;
 use crate::fit::volume_rule::VolumeRule;
-use crate::mounts::{Mounter, concurrency};
-use crate::node_names::{activation, hostname, node_name};
+use crate::plan::bindings::{NewBindings, binding, use_of};
 
 /// The node to which a mount or device ties a service.
 pub(crate) struct Home<'v> {

@@ -10,8 +10,8 @@ use swarm_types::{NodeId, Service, Task, Template, Volume, VolumeId};
 
 use super::creation::new_volume;
 use super::members::{MAX_SLOTS, slot_numbers};
-use crate::mounts::{Mounter, concurrency, users_of};
-use crate::sidecars::{self, is_primary};
+use crate::facts::mounts::{Mounter, concurrency, users_of};
+use crate::facts::sidecars::{self, is_primary};
 
 /// Volumes that share a node, and their services.
 pub(crate) struct VolumeGroup<'v> {

@@ -10,7 +10,7 @@ use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::{NodeId, Volume};
 
 use super::group::VolumeGroup;
-use crate::stack::newest;
+use crate::facts::stack::newest;
 
 impl VolumeGroup<'_> {
     /// The longest history period of its volumes; `None` if none has one.

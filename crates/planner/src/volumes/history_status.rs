@@ -9,7 +9,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{Timestamp, Volume, VolumeId};
 
 use super::group::VolumeGroup;
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
 
 /// The history of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]

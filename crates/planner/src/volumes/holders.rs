@@ -17,8 +17,8 @@ use swarm_types::{Change, ObjectId, Reason, Service, Task};
 
 use super::folders::may_run_on;
 use super::writers::{may_write, storage_of_service, storage_of_task, written};
-use crate::mounts::{Mounter, concurrency, was_created_with_options};
-use crate::plan_builder::{PlanBuilder, UnmetDependency};
+use crate::facts::mounts::{Mounter, concurrency, was_created_with_options};
+use crate::plan::builder::{PlanBuilder, UnmetDependency};
 
 /// Brings the service's record up to date. Call it before its tasks are planned: the groups of a plan apply in
 /// order.

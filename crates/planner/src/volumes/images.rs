@@ -14,9 +14,9 @@ use swarm_types::{Change, Service, ServiceId, Task, TaskState, Volume};
 
 use super::history::period;
 use super::writers::{Data, written};
-use crate::known_image::{has_data_path, known_image};
-use crate::mounts::{Mounter, was_created_with_options};
-use crate::stack::revision_with_image;
+use crate::facts::known_image::{has_data_path, known_image};
+use crate::facts::mounts::{Mounter, was_created_with_options};
+use crate::facts::stack::revision_with_image;
 
 /// The volume that refuses the image of a task, with its record of the newer image.
 pub(crate) fn refusal<'v>(

@@ -21,9 +21,9 @@ use super::program::{Likeness, Program, is_auxiliary, is_same_server};
 use super::writers::{
     Data, Write, has_stopped_writing, is_one_off, is_single, storage_of_service, written,
 };
-use crate::known_image::{has_data_path, known_image};
-use crate::mounts::{Mounter, users_of, was_created_with_options};
-use crate::slots::is_finished;
+use crate::facts::known_image::{has_data_path, known_image};
+use crate::facts::mounts::{Mounter, users_of, was_created_with_options};
+use crate::facts::slots::is_finished;
 
 /// Data that a service writes beside another instance of its program.
 pub(crate) struct Clash<'v> {

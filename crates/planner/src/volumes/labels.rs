@@ -17,8 +17,8 @@ use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::operations::running::VolumeDecision;
 use super::pool::announcement;
-use crate::mounts::{Mounter, is_unmanaged, was_created_with_options};
-use crate::sizes::check_volume_labels;
+use crate::facts::mounts::{Mounter, is_unmanaged, was_created_with_options};
+use crate::facts::size_limits::check_volume_labels;
 
 type Labels = BTreeMap<String, String>;
 

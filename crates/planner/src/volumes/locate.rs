@@ -9,7 +9,7 @@ use swarm_types::{Node, NodeId, Volume, VolumeId};
 
 use super::orphan::orphaned_writer;
 use super::recovery::{Recovery, empty_start, replacement_remedy};
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
 
 /// Maximum number of nodes that a message names.
 const MAX_NAMED: usize = 5;

@@ -13,12 +13,12 @@ use swarm_types::{
     TaskState, Volume,
 };
 
-use super::release::slots_in;
-use crate::bindings::NewBindings;
-use crate::disruption::{check_disruption, stop_order};
-use crate::mounts::{Mounter, concurrency, is_shared_by_slots, users_of};
-use crate::plan_builder::PlanBuilder;
-use crate::sidecars;
+use super::removal::slots_in;
+use crate::facts::mounts::{Mounter, concurrency, is_shared_by_slots, users_of};
+use crate::facts::sidecars;
+use crate::plan::bindings::NewBindings;
+use crate::plan::builder::PlanBuilder;
+use crate::plan::disruption::{check_disruption, stop_order};
 
 /// Maximum number of slots of a service whose volumes are examined.
 pub(super) const MAX_SLOTS: u64 = 64;

@@ -1,8 +1,8 @@
 //! Keeps tasks with their data.
 //!
-//! [`crate::mounts`] names the volumes of a spec, and [`locate`] finds the node with a volume's data. The
+//! [`crate::facts::mounts`] names the volumes of a spec, and [`locate`] finds the node with a volume's data. The
 //! scheduler asks [`placement`] which nodes can run a task. The control API asks [`review`] about a
-//! new spec, and [`release`] about the removal of a volume. [`operations`] moves, saves and restores a
+//! new spec, and [`removal`] whether a volume may go. [`operations`] moves, saves and restores a
 //! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] and [`failover`] say whether a failover is
 //! possible, and [`status`] whether tasks can use a volume.
 //! A [`declaration`] gives a volume its labels and its stack.
@@ -36,7 +36,7 @@ pub(crate) mod pool;
 pub(crate) mod program;
 pub(crate) mod protection;
 pub(crate) mod recovery;
-mod release;
+mod removal;
 mod repository;
 mod review;
 pub(crate) mod standby;
@@ -57,7 +57,7 @@ pub use orphan::check_orphaned_writer;
 pub use pauses::announced_pauses;
 pub use placement::image_volumes;
 pub use recovery::recovery_advice;
-pub use release::{forget_volume, release_volume};
+pub use removal::{forget_volume, release_volume};
 pub use repository::repository_refusal;
 pub use review::{VolumeReview, review_volumes, scope_change};
 pub(crate) use review::{review_declared, review_kept};

@@ -7,8 +7,8 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::OrphanedWriter;
 use swarm_types::{ClusterTime, Node, Volume};
 
-use crate::fencing::FENCE_MARGIN;
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
+use crate::plan::fencing::FENCE_MARGIN;
 
 /// The orphaned task on the current copy. `None` if the host of that copy has joined again, because its
 /// agent stops the task.

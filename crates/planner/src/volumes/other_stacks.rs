@@ -6,8 +6,8 @@ use swarm_types::object::folder::{FolderUse, HostFolder};
 use swarm_types::spec::service::ServiceSpec;
 
 use super::folders::Home;
-use crate::constraint;
-use crate::mounts::{concurrency, is_socket};
+use crate::facts::constraint;
+use crate::facts::mounts::{concurrency, is_socket};
 
 /// The warning for a service that begins to write to a folder. Only such a change reads all ties.
 pub(crate) fn warning(view: &Snapshot, old: Option<&ServiceSpec>, new: &Service) -> Option<String> {

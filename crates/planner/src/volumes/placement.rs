@@ -18,15 +18,15 @@ use super::locate::locate;
 use super::status::unavailable;
 use super::writers::storage_of_task;
 use super::{folders, group};
-use crate::bindings::NewBindings;
-use crate::constraint::Constraints;
+use crate::facts::constraint::Constraints;
+use crate::facts::known_image::known_image;
+use crate::facts::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots};
+use crate::facts::node_names::hostname;
+use crate::facts::sidecars::is_primary;
 use crate::fit::generic;
 use crate::fit::services::suits;
 use crate::fit::volume_rule::{Group, TaskVolumes, VolumeRule};
-use crate::known_image::known_image;
-use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots};
-use crate::node_names::hostname;
-use crate::sidecars::is_primary;
+use crate::plan::bindings::NewBindings;
 
 /// Maximum number of anonymous volumes of a slot, so that a hostile node cannot fill the state.
 const MAX_ANONYMOUS: usize = 32;

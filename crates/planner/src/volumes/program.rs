@@ -11,7 +11,7 @@ use swarm_types::image::{ImageRef, is_build_of, program_name};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::container::ContainerSpec;
 
-use crate::known_image::known_image;
+use crate::facts::known_image::known_image;
 
 /// What a service runs, as a key for an index. Services of two stacks run the same program if they have one
 /// of these in common.

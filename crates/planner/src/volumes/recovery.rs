@@ -12,7 +12,7 @@ use super::history::period;
 use super::locate::locate;
 use super::members::{member_of, own_volumes};
 use super::standby::standby_problem;
-use crate::mounts::users_of;
+use crate::facts::mounts::users_of;
 
 /// The newest usable data of a volume, apart from its current copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

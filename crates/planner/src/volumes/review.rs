@@ -23,13 +23,13 @@ use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
 use super::pool::announcement;
 use super::writers::Data;
-use crate::constraint;
-use crate::fit::services::suits;
-use crate::mounts::{
+use crate::facts::constraint;
+use crate::facts::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
     was_created_with_options,
 };
-use crate::node_names::hostname;
+use crate::facts::node_names::hostname;
+use crate::fit::services::suits;
 
 /// The consequences of a new spec for volumes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

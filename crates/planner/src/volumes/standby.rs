@@ -15,7 +15,7 @@ use swarm_types::{ClusterTime, Volume, VolumeId};
 
 use super::group::VolumeGroup;
 use super::pool::chooses_storage;
-use crate::node_names::{activation, node_name};
+use crate::facts::node_names::{activation, node_name};
 
 /// How long the tasks of a new volume must be healthy before its first round, unless its interval is shorter.
 pub(super) const INIT_PERIOD: Duration = Duration::from_secs(30);

@@ -19,10 +19,10 @@ use super::group::VolumeGroup;
 use super::locate::{locate, ways_out};
 use super::recovery::{Recovery, forced_reset, is_stranded, replacement_remedy};
 use super::standby::{missing_second_node, standby_problem};
-use crate::constraint;
+use crate::facts::constraint;
+use crate::facts::mounts::users_of;
+use crate::facts::node_names::{activation, hostname};
 use crate::fit::services::best_node_for;
-use crate::mounts::users_of;
-use crate::node_names::{activation, hostname};
 
 /// Whether tasks can use a volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,9 +8,9 @@ use swarm_types::{Node, NodeId, Volume};
 use super::folders::check_move;
 use super::group::VolumeGroup;
 use super::pool::is_pooled;
+use crate::facts::node_names::{activation, hostname, node_name};
 use crate::fit::node_info::NodeSet;
 use crate::fit::services::group_refusal;
-use crate::node_names::{activation, hostname, node_name};
 
 /// How well a node suits the next copy of a volume; the lowest is the best. No rank excludes a node, because
 /// only an attempt shows that its fault has ended.

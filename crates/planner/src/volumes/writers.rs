@@ -18,13 +18,13 @@ use swarm_types::{Deployment, Service, ServiceId, ServiceKind, Task};
 use super::creation::initial_scope;
 use super::members::slot_numbers;
 use super::program::{Likeness, repeats};
-use crate::known_image::known_image;
-use crate::mounts::{
+use crate::facts::known_image::known_image;
+use crate::facts::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
     was_created_with_options,
 };
-use crate::slots::is_finished;
-use crate::stack::in_force;
+use crate::facts::slots::is_finished;
+use crate::facts::stack::in_force;
 
 /// Maximum number of writers that a message names.
 const MAX_NAMED: usize = 5;
@@ -359,7 +359,7 @@ pub(crate) fn container_host<'v>(view: &'v Snapshot, data: &Data) -> Option<&'v 
     let mut nodes = view.nodes_reporting(name).filter(|it| home.is_none_or(|home| home == it.id));
     nodes
         .find(|it| it.volume(name).is_some_and(|it| it.has_container_writer))
-        .map(crate::node_names::hostname)
+        .map(crate::facts::node_names::hostname)
 }
 
 /// True for the job of `swarm run --like`.

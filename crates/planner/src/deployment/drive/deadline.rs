@@ -10,11 +10,11 @@ use swarm_types::{Service, Task, TaskState};
 
 use super::Step;
 use crate::deployment::health::Health;
-use crate::disruption::Outlook;
+use crate::facts::sidecars::has_yet_to_follow;
+use crate::facts::slots::granted::Drain;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
-use crate::sidecars::has_yet_to_follow;
-use crate::slots::granted::Drain;
+use crate::plan::disruption::Outlook;
 
 impl<'v> Step<'v> {
     /// Fails the services that are left if there was no progress for too long. The pauses that an update

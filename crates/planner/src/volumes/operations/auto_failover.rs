@@ -10,7 +10,7 @@ use swarm_types::{ClusterTime, Service, Volume};
 
 use super::running::{Running, Step, VolumeDecision};
 use super::start::OperationRequest;
-use crate::plan_builder::PlanBuilder;
+use crate::plan::builder::PlanBuilder;
 use crate::volumes::failover::{
     Allowed, RETRY, assess, has_just_switched, is_automatic, placed_tasks,
 };

@@ -1,11 +1,11 @@
-//! Operations on the volumes of members wait for the [disruption budget](crate::disruption), or are refused.
+//! Operations on the volumes of members wait for the [disruption budget](crate::plan::disruption), or are refused.
 
 use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, ObjectId, Reason, TaskState, Volume};
 
 use super::OperationRequest;
 use super::running::VolumeDecision;
-use crate::disruption::{Outlook, OverBudget, check_disruption, stop_order};
+use crate::plan::disruption::{Outlook, OverBudget, check_disruption, stop_order};
 use crate::volumes::group::{is_unreachable, tasks_of};
 
 /// Checks the `decision` that starts a user's operation on these volumes.

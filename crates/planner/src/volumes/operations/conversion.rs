@@ -10,8 +10,8 @@ use swarm_types::{ClusterTime, Reason, Service, TaskState};
 
 use super::running::{Running, VolumeDecision};
 use super::{obsolete, retry};
-use crate::disruption::{check_disruption, stop_order};
-use crate::stack::{newest, services_of};
+use crate::facts::stack::{newest, services_of};
+use crate::plan::disruption::{check_disruption, stop_order};
 use crate::volumes::group::{VolumeGroup, tasks_of};
 use crate::volumes::pool::storage;
 use crate::volumes::standby::{INIT_PERIOD, initializes_until};

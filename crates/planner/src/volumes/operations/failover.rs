@@ -13,7 +13,7 @@ use swarm_types::{ClusterTime, NodeId, Volume};
 use super::advance::fault;
 use super::running::{Running, VolumeDecision};
 use super::start::OperationRequest;
-use crate::node_names::node_name;
+use crate::facts::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
 use crate::volumes::recovery::Recovery;

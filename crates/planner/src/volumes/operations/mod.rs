@@ -52,7 +52,7 @@ pub use start::{OperationRequest, start_operation};
 pub(crate) use timer::last_failure;
 
 use super::standby::affected_by;
-use crate::plan_builder::PlanBuilder;
+use crate::plan::builder::PlanBuilder;
 use running::{Running, Step, VolumeDecision};
 
 /// Adds the earlier specs to the switch of a stack's restore. Deployments are a layer above volumes.

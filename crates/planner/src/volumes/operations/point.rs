@@ -14,7 +14,7 @@ use swarm_types::{ClusterTime, NodeId, Volume, VolumeId};
 
 use super::running::{Running, Step, VolumeDecision};
 use super::start::{Checked, OperationRequest};
-use crate::node_names::node_name;
+use crate::facts::node_names::node_name;
 use crate::volumes::history::stack_revision;
 
 /// How long the nodes may take for a restore point. A release waits for it.

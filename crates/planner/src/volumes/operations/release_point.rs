@@ -18,8 +18,8 @@ use swarm_types::{ClusterTime, Service, Volume, VolumeId};
 use super::point::Point;
 use super::running::{Step, VolumeDecision};
 use super::start::{OperationRequest, check};
-use crate::mounts::{Mounter, users_of};
-use crate::plan_builder::{NO_SERVICE, PlanBuilder, UnmetDependency};
+use crate::facts::mounts::{Mounter, users_of};
+use crate::plan::builder::{NO_SERVICE, PlanBuilder, UnmetDependency};
 use crate::volumes::group::{VolumeGroup, is_node_unreachable};
 
 /// How long a release waits for a node that is reconnecting or adopting a copy.

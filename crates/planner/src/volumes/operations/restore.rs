@@ -13,7 +13,7 @@ use swarm_types::{Change, ClusterTime, CopyId, NodeId, OperationId, Volume};
 
 use super::running::VolumeDecision;
 use super::start::{OperationRequest, check, check_free_name, end_other_operations};
-use crate::node_names::node_name;
+use crate::facts::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::period;
 use crate::volumes::locate::is_readable;

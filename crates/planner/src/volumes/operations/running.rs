@@ -16,7 +16,7 @@ use swarm_types::{
 };
 
 use super::{auto_failover, failover, obsolete, restore, retry};
-use crate::node_names::node_name;
+use crate::facts::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::stack_revision;
 use crate::volumes::pool::is_pooled;

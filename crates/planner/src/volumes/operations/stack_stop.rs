@@ -12,9 +12,9 @@ use swarm_types::{Change, ClusterTime, Service, Task};
 
 use super::advance::STOP_TIMEOUT;
 use super::running::{Running, Step, VolumeDecision};
-use crate::one_shot::is_migration;
-use crate::plan_builder::decided_service;
-use crate::slots::granted::stop_time;
+use crate::facts::one_shot::is_migration;
+use crate::facts::slots::granted::stop_time;
+use crate::plan::builder::decided_service;
 use crate::volumes::group::is_unreachable;
 
 /// How often the restore looks at the tasks. Those without volumes mark no volume for the planner.

@@ -19,8 +19,8 @@ use super::budget::has_turn;
 use super::running::{Step, VolumeDecision, ended};
 use super::start::{OperationRequest, check};
 use super::{conversion, retry, whole_stack};
-use crate::plan_builder::PlanBuilder;
-use crate::stack::newest;
+use crate::facts::stack::newest;
+use crate::plan::builder::PlanBuilder;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
@@ -180,7 +180,7 @@ fn start(
     if has_turn(view, &decision, is_due_longer, now) {
         Step::Decide(decision)
     } else {
-        Step::Wait(Some(now.after(crate::disruption::RETRY)))
+        Step::Wait(Some(now.after(crate::plan::disruption::RETRY)))
     }
 }
 

@@ -15,7 +15,7 @@ use super::budget;
 use super::point::Point;
 use super::running::VolumeDecision;
 use super::start::{Checked, OperationRequest, check, end_other_operations};
-use crate::mounts::users_of;
+use crate::facts::mounts::users_of;
 use crate::volumes::automatic::Ephemeral;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;

@@ -1,0 +1,341 @@
+//! The volumes that the managers track for a spec.
+//!
+//! They do not track a volume whose options name a server, a folder of the host or tmpfs. They also
+//! do not track a name that depends on the node or the task, or an anonymous volume that ends with
+//! its task.
+
+use std::collections::BTreeMap;
+
+use swarm_state::Snapshot;
+use swarm_template::Placeholders;
+use swarm_types::labels::LabelFields;
+pub(crate) use swarm_types::object::folder::is_socket;
+use swarm_types::object::volume::{VolumeMount, has_compose_rules, is_volume_name};
+use swarm_types::spec::Annotations;
+use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
+use swarm_types::{Node, Service, ServiceId, Template};
+
+use crate::facts::known_image::{known_image, may_declare};
+
+/// A tracked volume of a task.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct TrackedMount {
+    pub(crate) name: String,
+    /// The target path, as written in the spec.
+    pub(crate) target: String,
+    pub(crate) is_anonymous: bool,
+    pub(crate) read_only: bool,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) fields: Box<LabelFields>,
+}
+
+impl TrackedMount {
+    pub(crate) fn mount(&self) -> VolumeMount {
+        VolumeMount { name: self.name.clone(), target: self.target.clone() }
+    }
+}
+
+/// The parts of a spec that decide the names of its volumes.
+#[derive(Clone, Copy)]
+pub(crate) struct Mounter<'s> {
+    pub(crate) id: ServiceId,
+    pub(crate) annotations: &'s Annotations,
+    pub(crate) task: &'s TaskSpec,
+    pub(crate) is_global: bool,
+}
+
+impl<'s> Mounter<'s> {
+    pub(crate) const fn of_spec(id: ServiceId, spec: &'s ServiceSpec) -> Self {
+        Self {
+            id,
+            annotations: &spec.annotations,
+            task: &spec.task,
+            is_global: spec.mode.is_global(),
+        }
+    }
+
+    pub(crate) const fn of_service(service: &'s Service) -> Self {
+        Self::of_spec(service.id, &service.spec)
+    }
+
+    /// `None` for a task without a service.
+    pub(crate) fn of_template(template: &'s Template) -> Option<Self> {
+        let annotations = &template.service_annotations;
+        let task = &template.spec;
+        Some(Self { id: template.service?, annotations, task, is_global: template.global })
+    }
+
+    /// True if the volumes have the rules of Docker Compose.
+    pub(crate) fn has_compose_rules(&self) -> bool {
+        has_compose_rules(self.annotations)
+    }
+
+    /// False if no slot has a tracked volume. This check is fast.
+    pub(crate) fn may_have_volumes(&self, view: &Snapshot) -> bool {
+        let has_anonymous = || {
+            let prefix = format!("{}.", self.annotations.name);
+            view.volumes_with_prefix(&prefix).next().is_some()
+        };
+        self.volume_mounts().next().is_some() || has_anonymous()
+    }
+
+    /// All mounts of volumes in the spec, tracked or not.
+    pub(crate) fn volume_mounts(&self) -> impl Iterator<Item = &'s Mount> + use<'s> {
+        let mounts = self.task.container().map_or(&[][..], |container| &container.mounts);
+        mounts.iter().filter(|mount| mount.kind == MountKind::Volume)
+    }
+
+    /// The tracked volumes that the spec mounts in a slot.
+    pub(crate) fn of_spec_in(&self, slot: u64) -> Vec<TrackedMount> {
+        self.tracked(slot, |_| true)
+    }
+
+    /// The same for one volume. It copies no labels of other mounts.
+    pub(crate) fn mounts_of(&self, volume: &str, slot: u64) -> Vec<TrackedMount> {
+        self.tracked(slot, |name| name == volume)
+    }
+
+    /// The names of the volumes that the spec mounts with options in a slot.
+    pub(crate) fn unmanaged_in(&self, slot: u64) -> Vec<String> {
+        let unmanaged = self.volume_mounts().filter(|it| is_unmanaged(it) && !it.source.is_empty());
+        unmanaged.filter_map(|it| self.tracked_name(it, slot)).collect()
+    }
+
+    /// Whether [`Self::in_slot`] has that volume.
+    pub(crate) fn has_volume(&self, view: &Snapshot, volume: &str, slot: u64) -> bool {
+        !self.mounts_of(volume, slot).is_empty()
+            || self.inherited(view, slot).iter().any(|it| it.name == volume)
+    }
+
+    fn tracked(&self, slot: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<TrackedMount> {
+        let tracked = |mount: &Mount| {
+            let name = self
+                .tracked_name(mount, slot)
+                .filter(|it| is_wanted(it) && !is_unmanaged(mount))?;
+            // The node rejects the task with the reason.
+            is_volume_name(&name).then_some(())?;
+            Some(TrackedMount {
+                name,
+                target: mount.target.clone(),
+                is_anonymous: mount.source.is_empty(),
+                read_only: mount.read_only,
+                labels: mount.volume.as_ref().map(|it| it.labels.clone()).unwrap_or_default(),
+                fields: mount.volume.as_ref().map(|it| it.fields.clone()).unwrap_or_default(),
+            })
+        };
+        self.volume_mounts().filter_map(tracked).collect()
+    }
+
+    /// [`Self::of_spec_in`], and the anonymous volumes that the slot has from before, unless neither the
+    /// spec nor the image uses their path. They stay with a service that loses the rules of Compose,
+    /// because `docker stack deploy` removes that label.
+    pub(crate) fn in_slot(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        self.of_spec_in(slot).into_iter().chain(self.inherited(view, slot)).collect()
+    }
+
+    /// [`Self::in_slot`], and the volumes that the node will request for the image's `VOLUME` paths.
+    pub(crate) fn planned_in(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        let mut mounts = self.in_slot(view, slot);
+        if self.has_compose_rules() {
+            for path in self.image_paths(view) {
+                if mounts.iter().all(|it| it.target != path) {
+                    mounts.push(self.anonymous(path, slot));
+                }
+            }
+        }
+        mounts
+    }
+
+    /// The image's `VOLUME` paths at which the spec mounts nothing; none if the image is unknown.
+    pub(crate) fn image_paths<'a>(&self, view: &'a Snapshot) -> Vec<&'a str>
+    where
+        's: 'a,
+    {
+        let image = known_image(view, self.id, self.task).zip(self.task.container());
+        image.map(|(image, container)| image.unmounted(container)).unwrap_or_default()
+    }
+
+    fn inherited(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        let mut mounts = Vec::new();
+        for path in self.anonymous_paths(view, slot) {
+            let tracked = match self.mount_at(path) {
+                None if may_declare(view, self.id, self.task, path) => self.anonymous(path, slot),
+                Some(it) if is_anonymous(it) && !self.has_compose_rules() => {
+                    TrackedMount { read_only: it.read_only, ..self.anonymous(&it.target, slot) }
+                }
+                _ => continue,
+            };
+            mounts.push(tracked);
+        }
+        mounts
+    }
+
+    /// The paths at which a slot has anonymous volumes that outlive its tasks.
+    pub(crate) fn anonymous_paths<'v>(
+        &self,
+        view: &'v Snapshot,
+        slot: u64,
+    ) -> impl Iterator<Item = &'v str> + use<'v> {
+        let service = self.annotations.name.clone();
+        let volumes = view.volumes_with_prefix(&anonymous_prefix(&service, slot));
+        // The volumes of service `php8.2` have the prefix of slot 2 of service `php8`.
+        let volumes = volumes
+            .filter(move |it| it.name() == anonymous_name(&service, slot, &it.anonymous_path));
+        volumes.map(|volume| volume.anonymous_path.as_str()).filter(|path| !path.is_empty())
+    }
+
+    /// The anonymous volume of a slot at a path.
+    pub(crate) fn anonymous(&self, path: &str, slot: u64) -> TrackedMount {
+        TrackedMount {
+            name: anonymous_name(&self.annotations.name, slot, path),
+            target: path.to_owned(),
+            is_anonymous: true,
+            read_only: false,
+            labels: BTreeMap::new(),
+            fields: Box::default(),
+        }
+    }
+
+    pub(crate) fn mount_at(&self, path: &str) -> Option<&'s Mount> {
+        let mounts = self.task.container().map_or(&[][..], |container| &container.mounts);
+        mounts.iter().find(|mount| mount.target.trim_end_matches('/') == path.trim_end_matches('/'))
+    }
+
+    /// A text of the spec with the placeholders of the service and the slot filled in. Those of the node
+    /// stay, because all tasks on one node get the same value. `None` if each task gets another text.
+    pub(crate) fn fill(&self, text: &str, slot: u64) -> Option<String> {
+        let by_slot = text.replace(SLOT, &slot.to_string());
+        if !by_slot.contains("{{") && (!self.is_global || by_slot == text) {
+            return Some(by_slot);
+        }
+        let fill = |sample: &str| {
+            let values = Placeholders {
+                node_id: "{{.Node.ID}}".to_owned(),
+                node_hostname: "{{.Node.Hostname}}".to_owned(),
+                node_os: "{{.Node.Platform.OS}}".to_owned(),
+                node_architecture: "{{.Node.Platform.Architecture}}".to_owned(),
+                ..self.placeholders(slot, sample)
+            };
+            values.fill(text).ok()
+        };
+        fill("a").filter(|filled| Some(filled) == fill("b").as_ref())
+    }
+
+    fn tracked_name(&self, mount: &Mount, slot: u64) -> Option<String> {
+        if mount.source.is_empty() {
+            let name = || anonymous_name(&self.annotations.name, slot, &mount.target);
+            return self.has_compose_rules().then(name);
+        }
+        if !mount.source.contains("{{") {
+            return Some(mount.source.clone());
+        }
+        // A deployer may use no other placeholder. Without the template engine, its names cost no time.
+        let by_slot = mount.source.replace(SLOT, &slot.to_string());
+        if !by_slot.contains("{{") {
+            return (!self.is_global).then_some(by_slot);
+        }
+        // A name that is the same for two different tasks on different nodes depends on neither.
+        let fill = |sample: &str| self.placeholders(slot, sample).fill(&mount.source).ok();
+        fill("a").filter(|name| Some(name) == fill("b").as_ref())
+    }
+
+    /// True if the spec mounts a volume with that name on the node, tracked or not.
+    pub(crate) fn names_on(&self, node: &Node, name: &str, slot: u64) -> bool {
+        let task_slot = if self.is_global { node.id.to_string() } else { slot.to_string() };
+        self.volume_mounts().any(|mount| {
+            let by_slot = mount.source.replace(SLOT, &task_slot);
+            if !by_slot.contains("{{") {
+                return by_slot == name;
+            }
+            let values = Placeholders {
+                task_slot: task_slot.clone(),
+                node_id: node.id.to_string(),
+                node_hostname: node.description.hostname.clone(),
+                node_os: node.description.platform.os.clone(),
+                node_architecture: node.description.platform.architecture.clone(),
+                ..self.placeholders(slot, "a")
+            };
+            values.fill(&mount.source).is_ok_and(|filled| filled == name)
+        })
+    }
+
+    /// Values for a slot. All values of the node and the task consist of `sample`.
+    fn placeholders(&self, slot: u64, sample: &str) -> Placeholders {
+        // Use the length of an id, because a template may cut the text.
+        let sample = || sample.repeat(swarm_types::ID_LEN);
+        Placeholders {
+            service_id: self.id.to_string(),
+            service_name: self.annotations.name.clone(),
+            service_labels: self.annotations.labels.clone(),
+            node_id: sample(),
+            node_hostname: sample(),
+            node_os: sample(),
+            node_architecture: sample(),
+            task_id: sample(),
+            task_name: sample(),
+            task_slot: if self.is_global { sample() } else { slot.to_string() },
+        }
+    }
+}
+
+/// Number of tasks that a spec runs at the same time; `None` if it has one on each node.
+pub(crate) const fn concurrency(spec: &ServiceSpec) -> Option<u64> {
+    match spec.mode {
+        ServiceMode::Replicated { replicas } => Some(replicas),
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => Some(max_concurrent),
+        ServiceMode::Global | ServiceMode::GlobalJob => None,
+    }
+}
+
+/// True if all slots of a service mount the volume of that name.
+pub(crate) fn is_shared_by_slots(mounter: &Mounter<'_>, name: &str) -> bool {
+    [1, 2].into_iter().all(|slot| !mounter.mounts_of(name, slot).is_empty())
+}
+
+/// The services that mount the volume of that name in a slot.
+pub(crate) fn users_of<'v>(view: &'v Snapshot, name: &str, slot: u64) -> Vec<&'v Service> {
+    let mut users = view.possible_users(name);
+    users.retain(|it| Mounter::of_service(it).has_volume(view, name, slot));
+    users
+}
+
+pub(crate) fn is_anonymous(mount: &Mount) -> bool {
+    mount.kind == MountKind::Volume && mount.source.is_empty() && !is_unmanaged(mount)
+}
+
+/// An option of a volume's driver, such as `device`.
+pub(crate) fn driver_option<'m>(mount: &'m Mount, key: &str) -> Option<&'m str> {
+    mount.volume.as_ref()?.driver.as_ref()?.options.get(key).map(String::as_str)
+}
+
+pub(crate) fn is_unmanaged(mount: &Mount) -> bool {
+    let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
+    driver.is_some_and(|it| !it.options.is_empty() || !matches!(it.name.as_str(), "" | "local"))
+}
+
+/// Whether a user has created the volume on nodes with options, such as those of an NFS server.
+pub(crate) fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
+    view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_names_differ_for_different_paths_and_never_change() {
+        for (path, expected) in [
+            ("/var/lib/mysql", "db.1.var-lib-mysql"),
+            ("/var/lib/mysql/", "db.1.var-lib-mysql"),
+            ("/a/b", "db.1.a-b"),
+            ("/a-b", "db.1.a-b.2a89df63"),
+            ("/a_b", "db.1.a-b.1ba46871"),
+        ] {
+            assert_eq!(anonymous_name("db", 1, path), expected);
+        }
+        assert!(anonymous_name("db", 1, &"/long".repeat(200)).len() < 128);
+    }
+}

@@ -1,0 +1,50 @@
+//! Which runs of jobs and migrations must not start.
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{RolloutState, ServiceStatus};
+use swarm_types::object::task::SpecDiff;
+use swarm_types::{Service, Template};
+
+use crate::facts::stack::{is_same_release, newest};
+
+/// Whether others wait for the completion of the service, or did so before a rollback.
+pub(crate) fn is_migration(view: &Snapshot, service: &Service) -> bool {
+    service.is_awaited || is_cancelled(view, service)
+}
+
+/// Whether a rollback has cancelled the run of the job, and no user has ordered another one.
+pub(crate) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
+    run_status(view, service).is_some_and(|it| it.state == RolloutState::Cancelled)
+}
+
+/// Whether a restore has taken the data back to before the job's run, and no user has ordered another one.
+pub(crate) fn is_undone(view: &Snapshot, service: &Service) -> bool {
+    run_status(view, service).is_some_and(|it| it.is_undone)
+}
+
+/// The job's status in the newest deployment, if that has cancelled or undone its current run.
+fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceStatus> {
+    let annotations = &service.spec.annotations;
+    if annotations.stack().is_empty() {
+        return None;
+    }
+    let (entry, status) = newest(view, annotations.stack())?.service(&annotations.name)?;
+    let is_marked = status.state == RolloutState::Cancelled || status.is_undone;
+    let spec = entry.spec.as_ref().filter(|_| is_marked)?;
+    let is_same_run = spec.task.force_update == service.spec.task.force_update;
+    (is_same_run && is_same_release(service, spec)).then_some(status)
+}
+
+/// Whether a task must not get a node or the order to start: a rollback has cancelled its run, or it
+/// belongs to an earlier version of a migration, and is about to be replaced. The plan builder
+/// enforces that for both decisions.
+pub(crate) fn must_not_start(view: &Snapshot, template: &Template, iteration: Option<u64>) -> bool {
+    let Some(service) = template.service.and_then(|id| view.service(&id)) else { return false };
+    let is_outdated = match service.job {
+        Some(job) => iteration != Some(job.iteration),
+        None => {
+            template.difference(service) == SpecDiff::More && !template.is_rotated_in(&service.spec)
+        }
+    };
+    is_cancelled(view, service) || is_outdated && service.is_awaited
+}

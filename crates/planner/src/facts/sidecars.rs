@@ -1,0 +1,201 @@
+//! Sidecars: services whose tasks run in namespaces of the tasks of another service, their primary.
+//!
+//! The scheduler binds each task of a sidecar to one task of the primary: the one in the same slot, or on
+//! the same node. The binding never changes. When that task ends, the orchestrator replaces the sidecar's
+//! task. So a sidecar follows each update, drain and failure of its primary without a rule for each.
+//! Both then have an order to stop, and their node signals one after the other, see [`outlives_primary`].
+//!
+//! The alternative is a pod: one task with several containers. Then an application's update would
+//! restart its VPN, and logs, `exec` and the Docker API would need a second level.
+
+mod review;
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::object::task::SpecDiff;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::service::{DependencyCondition, ServiceMode, ServiceSpec};
+use swarm_types::spec::sidecar::{MAX_CHAIN, service_of};
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Service, Task, TaskState};
+
+use crate::facts::required_services::links;
+
+pub use review::review_sidecars;
+
+/// The direct sidecars of the service with this name, with or without tasks.
+fn all_sidecars<'v>(view: &'v Snapshot, name: &str) -> impl Iterator<Item = &'v Service> {
+    view.followers(name).filter(move |it| it.spec.task.is_sidecar_of(name))
+}
+
+/// Whether the service with this name has sidecars, with or without tasks.
+pub(crate) fn is_primary(view: &Snapshot, service: &Annotations) -> bool {
+    all_sidecars(view, &service.name).next().is_some()
+}
+
+/// The primaries that tasks of the service may have: those of its present and its previous spec.
+pub(crate) fn primary_names(service: &Service) -> impl Iterator<Item = &str> {
+    let previous = service.previous_spec().and_then(|it| it.task.primary());
+    service.spec.task.primary().into_iter().chain(previous)
+}
+
+fn primary_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v Service> {
+    view.service_by_name(spec.task.primary()?).map(AsRef::as_ref)
+}
+
+/// The primary of a spec, then the primary of that service, and so on.
+pub(crate) fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Service> {
+    primaries_of(view, &spec.task)
+}
+
+fn primaries_of<'v>(view: &'v Snapshot, spec: &TaskSpec) -> Vec<&'v Service> {
+    let first = spec.primary().and_then(|name| view.service_by_name(name)).map(AsRef::as_ref);
+    std::iter::successors(first, |it| primary_of(view, &it.spec)).take(MAX_CHAIN).collect()
+}
+
+/// The direct sidecars of a service that want tasks.
+pub(crate) fn sidecars_of<'v>(view: &'v Snapshot, primary: &ServiceSpec) -> Vec<&'v Service> {
+    let wants_tasks = |it: &&Service| it.spec.mode != ServiceMode::Replicated { replicas: 0 };
+    all_sidecars(view, &primary.annotations.name).filter(wants_tasks).collect()
+}
+
+/// The primary of a service and its direct sidecars, with or without tasks.
+pub(crate) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Service> {
+    let sidecars = all_sidecars(view, &service.spec.annotations.name);
+    sidecars.chain(primary_of(view, &service.spec)).collect()
+}
+
+/// Whether a service has sidecars that run continuously.
+pub(crate) fn has_sidecars(view: &Snapshot, service: &Service) -> bool {
+    sidecars_of(view, &service.spec).iter().any(|it| !it.spec.mode.is_job())
+}
+
+/// The services whose tasks share a node with those of `service`, including that service. The first one is
+/// the primary of all others.
+pub(crate) fn family<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
+    let mut members = vec![chain(view, &service.spec).pop().unwrap_or(service)];
+    let mut visited = 0;
+    while let Some(member) = members.get(visited) {
+        visited += 1;
+        let mut found = sidecars_of(view, &member.spec);
+        found.retain(|sidecar| members.iter().all(|it| it.id != sidecar.id));
+        members.append(&mut found);
+    }
+    if members.iter().all(|it| it.id != service.id) {
+        members.push(service);
+    }
+    members
+}
+
+/// The constraints for the nodes of a spec. A global sidecar only has tasks where its primary has them.
+pub(crate) fn constraints(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
+    let primaries = if spec.mode.is_global() { chain(view, spec) } else { Vec::new() };
+    let specs = [spec].into_iter().chain(primaries.into_iter().map(|it| &it.spec));
+    specs.flat_map(|it| it.task.placement.constraints.iter().cloned()).collect()
+}
+
+/// The numbers of the slots of a sidecar's primary; empty for other services.
+pub(crate) fn primary_slots(view: &Snapshot, service: &Service) -> BTreeSet<u64> {
+    let Some(primary) = primary_of(view, &service.spec) else { return BTreeSet::new() };
+    let tasks = view.tasks_of_service(&primary.id);
+    let retained = tasks.filter(|task| task.desired < TaskState::Remove && !task.template.global);
+    retained.map(|task| task.slot).collect()
+}
+
+/// Whether sidecars can join a task, or stay in it.
+pub(crate) fn is_live(task: &Task) -> bool {
+    task.wanted() && task.may_run()
+}
+
+/// Whether the tasks of a sidecar have yet to follow their primary, so that they prove nothing about it.
+pub(crate) fn has_yet_to_follow(view: &Snapshot, service: &Service) -> bool {
+    let primaries = chain(view, &service.spec);
+    let is_left = |task: &Task| {
+        let has_ended =
+            task.primary.is_some_and(|id| !view.task(&id).is_some_and(|it| is_live(it)));
+        has_ended && is_live(task) && !view.is_lost(task)
+    };
+    primaries.iter().any(|it| it.is_updating())
+        || !primaries.is_empty() && view.tasks_of_service(&service.id).any(|it| is_left(it))
+}
+
+/// Whether a task is healthy as far as its sidecars are concerned. The port probe does not count, because a
+/// sidecar may be what listens on that port.
+pub(crate) fn is_healthy_for_sidecars(task: &Task) -> bool {
+    task.status.is_healthy() || task.awaits_port()
+}
+
+/// Whether the sidecar's `depends_on` asks for a healthy `primary`. That applies to each start: the firewall
+/// of a new VPN task is not up before.
+pub(crate) fn needs_health(sidecar: &Service, primary: &str) -> bool {
+    sidecar.spec.depends_on.iter().any(|it| {
+        it.condition == DependencyCondition::Healthy && it.service.eq_ignore_ascii_case(primary)
+    })
+}
+
+/// Whether a task of `sidecar` with this `spec` keeps running while its primary stops, as a database proxy or
+/// a log shipper must. It stops first if it is the one that needs the other:
+///
+/// - A primary can change the shared network. A VPN removes its tunnel when it stops, and the sidecar's
+///   packets would then take the primary's link.
+/// - It shares the primary's processes, so the kernel would kill it without a grace period.
+/// - It waits for the primary's health.
+/// - It depends on a service that stops before the primary.
+pub(crate) fn outlives_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
+    let primaries = primaries_of(view, spec);
+    let Some(root) = primaries.last() else { return false };
+    let stops_before_root = |other: &Service| {
+        if chain(view, &other.spec).iter().any(|it| it.id == root.id) {
+            needs_primary(view, other, &other.spec.task)
+        } else {
+            links(view, other).iter().any(|(it, _)| it.id == root.id)
+        }
+    };
+    let mut dependencies = links(view, sidecar);
+    dependencies.retain(|(other, _)| primaries.iter().all(|it| it.id != other.id));
+    !needs_primary(view, sidecar, spec) && !dependencies.iter().any(|(it, _)| stops_before_root(it))
+}
+
+/// Whether the sidecar itself needs its primary until it has stopped.
+fn needs_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
+    let primaries = primaries_of(view, spec);
+    let Some(primary) = primaries.first() else { return false };
+    let is_tunneled =
+        spec.shares_network() && primaries.iter().any(|it| controls_network(&it.spec.task));
+    let shares_processes = spec.container().is_some_and(|it| service_of(&it.pid).is_some());
+    is_tunneled || shares_processes || needs_health(sidecar, &primary.spec.annotations.name)
+}
+
+fn controls_network(spec: &TaskSpec) -> bool {
+    spec.container().is_some_and(|container| {
+        container.privileged
+            || container.capability_add.iter().any(|it| it == "CAP_NET_ADMIN" || it == "ALL")
+    })
+}
+
+/// The tasks that have joined a task, also those that have ended.
+pub(crate) fn joined_tasks<'v>(view: &'v Snapshot, primary: &Task) -> Vec<&'v Task> {
+    let Some(node) = primary.node else { return Vec::new() };
+    let mut joined = Vec::new();
+    for sidecar in all_sidecars(view, &primary.template.service_annotations.name) {
+        let tasks = view.tasks_of_service_on_node(&sidecar.id, &node).map(AsRef::as_ref);
+        joined.extend(tasks.filter(|it: &&Task| it.primary == Some(primary.id)));
+    }
+    joined
+}
+
+/// The task, then the one that it has joined, and so on.
+pub(crate) fn task_chain<'v>(view: &'v Snapshot, task: &'v Task) -> impl Iterator<Item = &'v Task> {
+    let primary_of = |task: &&Task| view.task(&task.primary?).map(AsRef::as_ref);
+    std::iter::successors(Some(task), primary_of).take(1 + MAX_CHAIN)
+}
+
+/// Whether an update is about to replace a primary of the task, and so the task too.
+pub(crate) fn is_replaced_with_primary(view: &Snapshot, task: &Task) -> bool {
+    task_chain(view, task).skip(1).any(|primary| {
+        let service = primary.service().and_then(|id| view.service(&id));
+        service
+            .is_some_and(|it| !it.is_paused() && primary.template.difference(it) == SpecDiff::More)
+    })
+}

@@ -1,0 +1,74 @@
+//! Which nodes run a task of a global service or job.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::spec::node::Availability;
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Node, NodeId, Service};
+
+use crate::facts::constraint::Constraints;
+use crate::facts::{platform, sidecars};
+
+/// Whether a node runs a task of the service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Eligibility {
+    /// It should have a task.
+    Serves,
+    /// It keeps its task, but gets no new one.
+    Paused,
+    /// It does not satisfy the requirements of the service.
+    Unfit,
+    /// It loses its task, because it is drained or its host shuts down.
+    Out,
+    /// It was removed from the cluster.
+    Gone,
+}
+
+pub(crate) fn standing(
+    constraints: &Constraints,
+    spec: &TaskSpec,
+    node: Option<&Node>,
+) -> Eligibility {
+    let Some(node) = node else { return Eligibility::Gone };
+    let platforms = &spec.placement.platforms;
+    let suits =
+        constraints.met_by(node) && platform::supports(platforms, &node.description.platform);
+    let is_down = node.status.state == NodeState::Down;
+    match node.spec.availability {
+        Availability::Active | Availability::Pause if is_down => Eligibility::Paused,
+        _ if node.gives_up_tasks() => Eligibility::Out,
+        _ if !suits => Eligibility::Unfit,
+        Availability::Active if node.status.state != NodeState::Disconnected => Eligibility::Serves,
+        _ => Eligibility::Paused,
+    }
+}
+
+/// The nodes that should have a task of a global service now. `None` if no node satisfies its
+/// requirements, not even one that is down or paused.
+pub(crate) fn global_slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeId>> {
+    let constraints = &constraints_of(view, service);
+    let spec = &service.spec.task;
+    let with = |wanted: Eligibility| {
+        view.nodes().filter(move |node| standing(constraints, spec, Some(node)) == wanted)
+    };
+    let serving: BTreeSet<NodeId> = with(Eligibility::Serves).map(|node| node.id).collect();
+    let may_return = || with(Eligibility::Paused).any(|node| constraints.met_by(node));
+    (!serving.is_empty() || may_return()).then_some(serving)
+}
+
+/// The constraints of the service's current spec, with those of its sidecars.
+pub(super) fn constraints_of(view: &Snapshot, service: &Service) -> Constraints {
+    Constraints::read(&sidecars::constraints(view, &service.spec))
+}
+
+/// Why a global service has no slot, for people.
+pub(crate) fn no_suitable_node(service: &Service) -> String {
+    let constraints = &service.spec.task.placement.constraints;
+    if constraints.is_empty() {
+        "no suitable node".to_owned()
+    } else {
+        format!("no suitable node (constraints: {})", constraints.join(", "))
+    }
+}

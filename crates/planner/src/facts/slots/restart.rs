@@ -1,0 +1,198 @@
+//! Restart policy: whether to replace a task that has ended or lost its node.
+//!
+//! Only a task that ended by itself uses an attempt. Drains, shutdowns, lost nodes and a host without
+//! memory use none.
+//!
+//! The attempts in a slot are computed from its tasks. Each task also stores the attempts before
+//! it, because [`reap`](crate::orchestrate::reap) may have deleted their tasks.
+
+use std::time::Duration;
+
+use swarm_types::fault::TaskFault;
+use swarm_types::schedule::DEFAULT_ATTEMPTS;
+use swarm_types::spec::task::{RestartCondition, RestartPolicy};
+use swarm_types::{ClusterTime, Reason, Task, TaskState, Template};
+
+use crate::facts::timing::MAX_CLOCK_SKEW;
+
+/// Maximum number of start times in a task. A higher limit within a window can never be reached.
+const MAX_STARTS: usize = 1_000;
+
+/// The tasks of a slot whose attempts count together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Run {
+    /// Those with this version of the spec.
+    Spec(u64),
+    /// Those of this run of a job, also if the spec changes during the run.
+    Job(u64),
+}
+
+pub(crate) fn run(spec_version: u64, iteration: Option<u64>) -> Run {
+    iteration.map_or(Run::Spec(spec_version), Run::Job)
+}
+
+fn run_of(task: &Task) -> Run {
+    run(task.spec_version(), task.job_iteration)
+}
+
+/// The restart policy of a task. A scheduled run always has a limit, because endless attempts would
+/// block all later runs.
+fn policy(template: &Template) -> RestartPolicy {
+    let policy = template.spec.restart.clone();
+    let is_scheduled = template.service_annotations.fields.schedule.is_some();
+    if is_scheduled && policy.max_attempts == 0 {
+        RestartPolicy { max_attempts: DEFAULT_ATTEMPTS - 1, window: Duration::ZERO, ..policy }
+    } else {
+        policy
+    }
+}
+
+/// Attempts at one spec in one slot. The greater value has more attempts.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Attempts {
+    /// Number of attempts.
+    pub(crate) count: u64,
+    /// Start times of the latest attempts, oldest first.
+    pub(crate) starts: Vec<ClusterTime>,
+}
+
+impl Attempts {
+    /// The attempts with that version of the spec, in that run of a job. `slot` has all tasks of
+    /// the slot, oldest first. The successor of a stopped or interrupted task continues its attempt.
+    fn of(slot: &[&Task], run: Run) -> Self {
+        let mut all = Self::default();
+        for task in slot.iter().filter(|task| run_of(task) == run) {
+            let count = task.earlier_attempts;
+            let starts = task.earlier_starts.clone();
+            all = all.max(Self { count, starts });
+            if is_excused(task) {
+                // The outage may also have caused the failures before the managers noticed it.
+                all = Self::default();
+            } else if task.ended_by_itself() && !is_restarted(task) && !is_host_oom(task) {
+                all.count += 1;
+                all.starts.push(task.started_at());
+            }
+        }
+        all
+    }
+
+    /// The restarts to store in the next task of the slot.
+    pub(crate) fn to_remember(
+        slot: &[&Task],
+        run: Run,
+        template: &Template,
+        now: ClusterTime,
+    ) -> Self {
+        let policy = policy(template);
+        if policy.max_attempts == 0 {
+            return Self::default();
+        }
+        let Self { count, mut starts } = Self::of(slot, run);
+        starts.retain(|start| now.since(*start) <= policy.window);
+        starts.drain(..starts.len().saturating_sub(MAX_STARTS));
+        if policy.window.is_zero() {
+            starts.clear();
+        }
+        Self { count, starts }
+    }
+
+    /// Start times of the restarts, which are all attempts except the first.
+    fn restarts(mut self) -> Vec<ClusterTime> {
+        if self.starts.len() as u64 == self.count && !self.starts.is_empty() {
+            self.starts.remove(0);
+        }
+        self.starts
+    }
+}
+
+/// Whether `task` may be replaced by a new task in its slot. `is_lost` is true if its node is down,
+/// drained or unsuitable, or has interrupted it. A task that a user restarted is replaced under every policy.
+///
+/// `slot` has all tasks of the slot, oldest first. Every attempt except the first, with the same
+/// spec or in the same run of a job, is a restart. With a window, a restart only counts if it
+/// started at most that long before the task ended. For a task that has not ended, the time of the
+/// order to stop counts, or else `now`.
+///
+/// The leader's clock can be behind the times in the state. So with a window, a restart more than
+/// [`MAX_CLOCK_SKEW`] after `now` is ignored, and restarts with equal times count as one.
+pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bool) -> bool {
+    if is_restarted(task) {
+        return true;
+    }
+    let policy = policy(&task.template);
+    if policy.condition == RestartCondition::None {
+        let is_cut_off = !task.status.state.is_terminal() || task.was_interrupted();
+        let repeats_run = task.job_iteration.is_some() && task.may_have_started();
+        return policy.replace_lost && is_lost && is_cut_off && !repeats_run;
+    }
+    let after_this_end = policy.condition.follows(task.status.state == TaskState::Complete);
+    if policy.max_attempts == 0 || !after_this_end || task.was_interrupted() || is_host_oom(task) {
+        return after_this_end;
+    }
+    let attempts = Attempts::of(slot, run_of(task));
+    if policy.window.is_zero() {
+        return attempts.count <= policy.max_attempts;
+    }
+    let ended = if task.status.state.is_terminal() {
+        task.status.applied_at
+    } else if task.wanted() {
+        now
+    } else {
+        task.meta.updated_at
+    };
+    let last = ended.min(now.after(MAX_CLOCK_SKEW));
+    let mut restarts = attempts.restarts();
+    restarts.retain(|start| *start <= last && ended.since(*start) <= policy.window);
+    restarts.dedup();
+    u64::try_from(restarts.len()).is_ok_and(|restarts| restarts < policy.max_attempts)
+}
+
+/// True for a task that the planner stopped before it ran.
+pub(crate) fn was_cancelled(task: &Task) -> bool {
+    let is_unused = !task.ended_by_itself() && !task.has_run();
+    !task.wanted() && is_unused && !is_restarted(task) && !task.was_interrupted()
+}
+
+/// True if a drain or a node outage ended the task's process, whether or not the managers ordered the stop.
+pub(crate) fn was_cut_off(task: &Task) -> bool {
+    let is_ordered = task.status.state == TaskState::Shutdown
+        && task.desired_reason == Some(Reason::NodeInvalid);
+    (is_ordered || task.was_interrupted()) && task.may_have_started()
+}
+
+/// True for an interrupted task that was not replaced because its restart policy forbids it.
+pub(crate) fn stays_interrupted(task: &Task) -> bool {
+    // A global service gets a new task on a node that returns after a drain.
+    let is_settled = !task.template.global || task.desired_reason == Some(Reason::TaskEnded);
+    let is_final = task.spec().restart.condition == RestartCondition::None && !is_restarted(task);
+    task.was_interrupted() && !task.wanted() && is_settled && is_final
+}
+
+/// Whether the task uses no attempt because its host ran out of memory. It may be the one that leaks, so it
+/// has failed in every other respect. A scheduled run keeps its limit: see [`policy`].
+fn is_host_oom(task: &Task) -> bool {
+    let is_killed = matches!(task.status.fault, Some(TaskFault::HostOutOfMemory { .. }));
+    is_killed && task.has_failed() && task.template.service_annotations.fields.schedule.is_none()
+}
+
+fn is_excused(task: &Task) -> bool {
+    task.desired_reason == Some(Reason::DependencyAway)
+}
+
+fn is_restarted(task: &Task) -> bool {
+    task.desired == TaskState::Shutdown && is_unconditional(task, task.desired_reason)
+}
+
+/// Whether a task that stops for this reason is replaced under every policy, and uses no attempt.
+pub(crate) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
+    match reason {
+        Some(Reason::Drained | Reason::Restarted | Reason::VolumeOperation) => true,
+        // Only its restart policy says whether a job may run twice.
+        Some(Reason::PrimaryEnded) => task.job_iteration.is_none(),
+        // A task that never ran counts as cancelled, and one that exited in time has done its work.
+        Some(Reason::StackStopped) => {
+            task.job_iteration.is_none() && task.has_run() && !task.ended_by_itself()
+        }
+        _ => false,
+    }
+}

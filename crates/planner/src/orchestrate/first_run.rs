@@ -1,0 +1,99 @@
+//! Lets the first run decide the kind of a service whose spec doesn't declare one.
+//!
+//! | the first run | kind |
+//! |---|---|
+//! | exits with 0 | one-shot, or periodic if the restart policy runs it again |
+//! | is still up, past its monitor period, when an update replaces it | server |
+//! | lasts for [`MAX_ONE_SHOT_RUN`] | server |
+//!
+//! Passing the monitor period alone decides nothing, because many init containers take longer. A run that
+//! fails earlier decides nothing either. A first run can mislead, so two later events [correct](correction) it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::verdict::TaskVerdict;
+use swarm_types::{
+    Change, ClusterTime, Expect, Expected, ObjectId, Reason, Service, ServiceKind, Task, TaskState,
+};
+
+use crate::plan::builder::PlanBuilder;
+
+/// A first run that lasts this long belongs to a server, such as a database without published ports.
+const MAX_ONE_SHOT_RUN: Duration = Duration::from_secs(3600);
+
+/// Records the kind of a service that declares none, as soon as one of its `tasks` shows it.
+pub(crate) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) {
+    if is_declared(service) {
+        return;
+    }
+    let now = builder.now;
+    let kind = if service.kind == ServiceKind::Undecided {
+        tasks.iter().find_map(|task| shown_by(task, service, now))
+    } else {
+        correction(service, tasks, now)
+    };
+    let Some(kind) = kind else { return };
+    let object = ObjectId::Service(service.id);
+    let expect = Expect { object, what: Expected::SpecVersion(service.meta.spec_version) };
+    let change = Change::DecideKind(service.id, kind);
+    builder.decide(Reason::Update, object, vec![expect], vec![change]);
+}
+
+/// The kind of the service, with a correction that the next round will record.
+pub(crate) fn corrected_kind(view: &Snapshot, service: &Service, now: ClusterTime) -> ServiceKind {
+    if is_declared(service) {
+        return service.kind;
+    }
+    let tasks: Vec<_> = view.tasks_of_service(&service.id).cloned().collect();
+    correction(service, &tasks, now).unwrap_or(service.kind)
+}
+
+fn is_declared(service: &Service) -> bool {
+    service.is_awaited || ServiceKind::declared_by(&service.spec) != ServiceKind::Undecided
+}
+
+fn shown_by(task: &Task, service: &Service, now: ClusterTime) -> Option<ServiceKind> {
+    let spec = &service.spec;
+    let is_repeated = spec.restarts_after_success();
+    // A periodic service may work for as long as it pauses.
+    let pause = if is_repeated { spec.task.restart.delay } else { Duration::ZERO };
+    let has_run_for = |time: Duration| task.run_time(now) >= time.max(pause);
+    let is_current = task.is_up_to_date(service) || task.template.is_rotated_in(spec);
+    let is_healthy = matches!(task.verdict, TaskVerdict::Healthy { .. });
+    match task.status.state {
+        _ if has_run_for(MAX_ONE_SHOT_RUN) => Some(ServiceKind::Server),
+        TaskState::Complete if is_current && is_repeated => Some(ServiceKind::Periodic),
+        TaskState::Complete if is_current => Some(ServiceKind::OneShot),
+        TaskState::Running if !is_current && is_healthy && has_run_for(Duration::ZERO) => {
+            Some(ServiceKind::Server)
+        }
+        _ => None,
+    }
+}
+
+/// The other kind, if the `tasks` contradict the first run. One case needs a long run and the other one
+/// excludes it, so the kind cannot alternate.
+fn correction(service: &Service, tasks: &[Arc<Task>], now: ClusterTime) -> Option<ServiceKind> {
+    let mut long_runs = tasks.iter().filter(|task| task.run_time(now) >= MAX_ONE_SHOT_RUN);
+    match service.kind {
+        // A worker whose first version only printed its usage must still be rolled back.
+        ServiceKind::OneShot => long_runs
+            .any(|task| task.status.state == TaskState::Running && !task.is_up_to_date(service))
+            .then_some(ServiceKind::Server),
+        // An init container that was replaced halfway completes when a rollback runs it again.
+        ServiceKind::Server if !service.spec.restarts_after_success() => {
+            let rollback =
+                service.current_revision().filter(|it| it.kind == RevisionKind::Rollback)?;
+            let has_completed = tasks.iter().any(|task| {
+                task.status.state == TaskState::Complete
+                    && task.is_up_to_date(service)
+                    && task.meta.created_at >= rollback.created_at
+            });
+            (has_completed && long_runs.next().is_none()).then_some(ServiceKind::OneShot)
+        }
+        _ => None,
+    }
+}

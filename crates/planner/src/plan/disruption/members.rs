@@ -1,0 +1,223 @@
+//! Says which members of a service are unavailable, and why. Health counts here; readiness does not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::object::service::RunState;
+use swarm_types::object::volume_operation::{Operation, OperationKind};
+use swarm_types::spec::node::Availability;
+use swarm_types::{
+    ClusterTime, Expect, Expected, Node, NodeId, ObjectId, Reason, Service, Task, TaskState, Volume,
+};
+
+use crate::MAX_CHANGES;
+use crate::facts::node_names::hostname;
+use crate::facts::sidecars;
+use crate::facts::slots::granted::{self, Drain};
+use crate::facts::slots::is_proven;
+use crate::facts::timing::report_due;
+
+/// A member that takes longer to start is reported, and no longer delays other members' repair.
+const START_PERIOD: Duration = Duration::from_secs(60);
+
+/// How long an absence will probably take.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Outlook {
+    /// Until a task has started.
+    Brief,
+    /// Until a backup or a standby round has ended.
+    Copying,
+    /// Until a fault is fixed.
+    Lasting,
+}
+
+/// An unavailable member.
+pub(super) struct Absence {
+    pub(super) slot: u64,
+    pub(super) node: Option<NodeId>,
+    pub(super) outlook: Outlook,
+    /// The words that follow the name of the member.
+    pub(super) why: String,
+}
+
+/// The tasks of a service by slot, oldest first.
+pub(super) struct Members<'v> {
+    view: &'v Snapshot,
+    service: &'v Service,
+    now: ClusterTime,
+    slots: BTreeMap<u64, Vec<&'v Task>>,
+}
+
+impl<'v> Members<'v> {
+    pub(super) fn of(view: &'v Snapshot, service: &'v Service, now: ClusterTime) -> Self {
+        let mut slots = BTreeMap::<u64, Vec<&'v Task>>::new();
+        for task in view.tasks_of_service(&service.id).filter(|it| it.desired < TaskState::Remove) {
+            slots.entry(task.slot).or_default().push(task);
+        }
+        // The new slots of a scale-up have no task yet.
+        let count = service.spec.member_count();
+        for number in (1..=count).take(slots.len() + MAX_CHANGES) {
+            if count > slots.len() as u64 {
+                slots.entry(number).or_default();
+            }
+        }
+        Self { view, service, now, slots }
+    }
+
+    pub(super) fn absent(&self) -> Vec<Absence> {
+        self.slots.iter().filter_map(|(slot, tasks)| self.absence(*slot, tasks)).collect()
+    }
+
+    fn absence(&self, slot: u64, tasks: &[&Task]) -> Option<Absence> {
+        let healthy = tasks.iter().find(|it| runs(self.view, it) && it.status.is_healthy());
+        let node = healthy.into_iter().chain(tasks.iter().rev()).find_map(|task| task.node);
+        let (outlook, why) = match (node.and_then(|id| self.node_fault(id)), healthy) {
+            (Some(why), _) => (Outlook::Lasting, why),
+            (None, Some(task)) => self.doubt(task)?,
+            (None, None) => {
+                self.outage(tasks, node.and_then(|id| self.view.node(&id)).map(AsRef::as_ref))
+            }
+        };
+        Some(Absence { slot, node, outlook, why })
+    }
+
+    fn node_fault(&self, id: NodeId) -> Option<String> {
+        let Some(node) = self.view.node(&id) else { return Some("has lost its node".to_owned()) };
+        let state = match node.status.state {
+            NodeState::Down => "which is down",
+            _ if node.status.host_stops => "whose host shuts down",
+            NodeState::Disconnected => "whose daemon is stopped",
+            NodeState::Unknown | NodeState::Ready => return None,
+        };
+        Some(format!("is on {}, {state}", hostname(node)))
+    }
+
+    /// Why a task that was last reported healthy does not count; `None` if it does.
+    fn doubt(&self, task: &Task) -> Option<(Outlook, String)> {
+        let view = self.view;
+        let now = self.now;
+        let copy = volumes_of(view, task).find_map(|volume| {
+            let kind = volume
+                .operations()
+                .find(|it| freezes(view, volume, it.kind, group_size(view, it)))?
+                .kind
+                .as_str();
+            Some((
+                Outlook::Copying,
+                format!("may be frozen for the {kind} of volume {}", volume.name()),
+            ))
+        });
+        let node = task.node.and_then(|id| view.node(&id));
+        let is_connected = node.is_some_and(|it| it.status.state == NodeState::Ready);
+        let why = if !is_connected || report_due(view, task, now).is_some() {
+            "awaits a report of its node"
+        } else if !is_proven(task) {
+            "has only just started"
+        } else {
+            return copy;
+        };
+        copy.or_else(|| Some((Outlook::Brief, why.to_owned())))
+    }
+
+    /// Why a slot has no healthy task.
+    fn outage(&self, tasks: &[&Task], node: Option<&Node>) -> (Outlook, String) {
+        if let Some(node) = node.filter(|it| it.spec.availability == Availability::Drain) {
+            return (Outlook::Lasting, format!("is on {}, which is drained", hostname(node)));
+        }
+        let last_ended = tasks.iter().rfind(|task| task.status.state.is_terminal());
+        let changed_at = tasks.iter().map(|task| task.meta.updated_at).max();
+        let drain = Drain::current(self.view, tasks.iter().copied(), self.now);
+        let (outlook, why) = match changed_at {
+            _ if tasks.iter().any(|it| runs(self.view, it) && it.status.unhealthy) => {
+                (Outlook::Lasting, "is unhealthy")
+            }
+            _ if last_ended.is_some_and(|it| it.has_failed()) => (Outlook::Lasting, "has failed"),
+            _ if drain.is_some() => (Outlook::Brief, "is draining"),
+            Some(at) if self.is_past_start(at.after(granted::start_time(&self.service.spec))) => {
+                (Outlook::Lasting, "has no healthy task")
+            }
+            _ => (Outlook::Brief, "is starting"),
+        };
+        (outlook, why.to_owned())
+    }
+
+    /// True from the order to stop a member until its next process has started. Waiting for health would
+    /// deadlock: a member of a database without a quorum is healthy only after the next one has the fix too.
+    pub(super) fn is_being_replaced(&self, slot: u64) -> bool {
+        let tasks = self.slots.get(&slot).map_or(&[][..], Vec::as_slice);
+        let last = tasks.iter().rfind(|it| {
+            it.status.has_process() || it.status.state.is_terminal() && it.may_have_started()
+        });
+        last.is_some_and(|task| {
+            matches!(
+                task.desired_reason,
+                Some(Reason::Updated | Reason::Restarted | Reason::Superseded)
+            ) && task.node.is_some_and(|node| self.node_fault(node).is_none())
+                && (task.may_run() || !self.is_past_start(task.status.applied_at))
+        })
+    }
+
+    fn is_past_start(&self, since: ClusterTime) -> bool {
+        self.now.since(since) >= START_PERIOD
+    }
+
+    /// Expects that no running member is stopped, frozen or reported in another state.
+    pub(super) fn unchanged(&self) -> Vec<Expect> {
+        let mut expect = Vec::new();
+        for task in self.slots.values().flatten().filter(|task| runs(self.view, task)) {
+            let primary = task.primary.and_then(|id| self.view.task(&id)).map(AsRef::as_ref);
+            expect.extend(primary.into_iter().chain([*task]).map(|it: &Task| Expect {
+                object: ObjectId::Task(it.id),
+                what: Expected::Version(it.meta.version),
+            }));
+            expect.extend(volumes_of(self.view, task).map(|it| Expect {
+                object: ObjectId::Volume(it.id),
+                what: Expected::Decided(it.meta.decided_version),
+            }));
+        }
+        expect
+    }
+}
+
+pub(super) fn has_budget(service: &Service) -> bool {
+    service.removal.is_none()
+        && service.run_state == RunState::Started
+        && service.spec.has_members()
+}
+
+/// True if the task has a process, which is neither lost nor about to end.
+pub(crate) fn runs(view: &Snapshot, task: &Task) -> bool {
+    task.wanted()
+        && task.status.has_process()
+        && !view.is_lost(task)
+        && task.primary.is_none_or(|id| view.task(&id).is_some_and(|it| sidecars::is_live(it)))
+}
+
+/// A backup of one folder freezes no task. Neither does the snapshot of a pooled volume that is copied alone.
+pub(super) fn freezes(
+    view: &Snapshot,
+    volume: &Volume,
+    kind: OperationKind,
+    group_size: usize,
+) -> bool {
+    let copy = volume.node.and_then(|id| view.node(&id)?.volume(volume.name()));
+    let is_atomic = group_size == 1 && copy.is_some_and(|it| it.is_pooled);
+    let is_whole = kind == OperationKind::Standby
+        || kind == OperationKind::Backup && volume.policy().path.is_none();
+    is_whole && !is_atomic
+}
+
+/// The number of volumes in a running operation. Each other node counts as one.
+fn group_size(view: &Snapshot, operation: &Operation) -> usize {
+    let all = view.volumes_concerning(operation.node).flat_map(|it| it.operations());
+    all.filter(|it| it.id == operation.id).count() + operation.nodes.len().saturating_sub(1)
+}
+
+pub(super) fn volumes_of<'v>(
+    view: &'v Snapshot,
+    task: &'v Task,
+) -> impl Iterator<Item = &'v Volume> {
+    task.volumes.iter().filter_map(|it| view.volume_by_name(&it.mount.name)).map(AsRef::as_ref)
+}

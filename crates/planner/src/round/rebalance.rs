@@ -1,0 +1,40 @@
+//! Moves tasks to nodes with fewer tasks: [`balance`](crate::schedule) finds the
+//! moves, and this module decides when to look for them, and how many to start.
+//!
+//! Replicas also move once after a node returns. Otherwise the first host to boot after a power cut
+//! would keep all tasks, and waiting for the others would prolong each outage.
+
+use crate::plan::builder::PlanBuilder;
+use crate::schedule::{Balance, Goal};
+use crate::{Dirty, orchestrate};
+
+/// Number of moves at the same time after a node has joined or returned.
+const MOVES_ON_ARRIVAL: u32 = 2;
+
+/// Starts as many moves as the cluster allows at the same time. If the round already has other decisions,
+/// which can change the numbers, the next round tries again.
+pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
+    if !builder.is_empty() {
+        return dirty.comparison.request();
+    }
+    let Some(goal) = Goal::of(builder.view, builder.now) else {
+        return dirty.comparison.set(false, builder.now);
+    };
+    let budget = match goal {
+        Goal::Even => builder.view.cluster().map_or(0, |cluster| cluster.spec.rebalance),
+        Goal::Refill(_) => MOVES_ON_ARRIVAL,
+    };
+    let (context, counted) = dirty.scheduler_context(builder.view);
+    let mut balance = Balance::of(builder.view, context.node_set.clone(), goal, Some(builder.now));
+    builder.examined += counted + builder.view.tasks_oldest_first().count();
+    let free = usize::try_from(budget).unwrap_or(usize::MAX).saturating_sub(balance.moving());
+    for _ in 0..free {
+        let Some(next) = balance.next_move().filter(|_| !builder.is_full()) else { break };
+        balance.apply(&next);
+        balance.hold(&next);
+        orchestrate::relocate(builder, &next);
+    }
+    if let Some(at) = balance.steady_at().filter(|_| builder.is_empty()) {
+        dirty.comparison.request_at(at);
+    }
+}

@@ -1,0 +1,249 @@
+//! Runs every stage once, in a fixed order, for the marked objects.
+
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::object::service::RunState;
+use swarm_types::{ClusterTime, IdSource, NodeId, ObjectId, ServiceId, Task, TaskId};
+
+use super::dirty::Work;
+use super::rebalance::rebalance;
+use crate::allocate::Allocated;
+use crate::facts::sidecars;
+use crate::orchestrate::Filled;
+use crate::orchestrate::dependencies::{missing_primary, unmet_dependency};
+use crate::orchestrate::{evict, first_run, reap};
+use crate::plan::builder::PlanBuilder;
+use crate::stack_removal;
+use crate::volumes::operations::release_point;
+use crate::{
+    Dirty, Plan, Scope, allocate, deployment, orchestrate, proxy, restore, schedule, volumes,
+};
+
+/// Plans a part of the cluster from a snapshot alone.
+///
+/// If a task needs a node, the cost grows with the whole cluster. A driver that follows the events
+/// should call [`round`] instead.
+///
+/// `now` is the cluster's clock, against which restart and update delays are measured. `ids`
+/// supplies the ids of new tasks and requests; with a seeded source, the same arguments give the
+/// same plan. One plan may not finish the work: apply it and plan again until it has no groups.
+#[must_use]
+pub fn plan(view: &Snapshot, scope: Scope, ids: &mut IdSource, now: ClusterTime) -> Plan {
+    let mut dirty = Dirty::default();
+    dirty.mark(scope);
+    round(view, &mut dirty, ids, now)
+}
+
+/// Plans the marked objects and clears their marks.
+///
+/// `view` must contain every batch that `dirty` has seen. `now` is the time of the replicated
+/// clock, on which all delays are based. The caller proposes the groups, passes the resulting
+/// batches to `dirty`, calls [`Dirty::retry`] for rejected groups, and repeats this until the plan
+/// is empty.
+#[must_use]
+pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: ClusterTime) -> Plan {
+    let mut work = dirty.take(view, now);
+    let mut builder = PlanBuilder::new(view, ids, now);
+    builder.clock_ahead = dirty.clock_ahead;
+    builder.examined = work.examined;
+    let mut rest = Work::default();
+    allocate_networks(&mut builder, &work, &mut rest);
+    restore::release_devices(&mut builder);
+    let evicting = evict(&mut builder, &mut work);
+    let add_specs = deployment::restore::add_specs;
+    dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes, add_specs));
+    let slots = complete(view, &mut work);
+    // A removed service can have tasks for many plans, so a round does not visit the rest.
+    while let Some(task) = work.loose.first().copied()
+        && builder.fits(|builder| plan_loose(builder, task))
+    {
+        work.loose.pop_first();
+    }
+    rest.loose = std::mem::take(&mut work.loose);
+    for service in &work.services {
+        if !builder.fits(|builder| plan_service(builder, *service)) {
+            match builder.take_fill(*service) {
+                Some(fill) => _ = rest.fills.insert(*service, fill),
+                None => _ = rest.services.insert(*service),
+            }
+        }
+    }
+    for (service, node) in slots {
+        if !builder.fits(|builder| plan_slot(builder, service, node)) {
+            rest.slots.insert((service, node));
+        }
+    }
+    go_on_filling(&mut builder, &work, &mut rest);
+    // Evictions are only known in this round. If the plan was full before all services of a node
+    // were planned, examine the node again.
+    let cut = |services: &[ServiceId]| services.iter().any(|it| rest.services.contains(it));
+    let nodes = evicting.into_iter().filter(|(_, services)| cut(services)).map(|(node, _)| node);
+    rest.nodes = nodes.collect();
+    if work.capacity_changed {
+        view.unassigned().for_each(|task| schedule::enqueue(&mut builder, task));
+    }
+    if work.balance {
+        rebalance(&mut builder, dirty);
+    }
+    let waiting = builder.take_waiting();
+    if !waiting.is_empty() {
+        let (context, counted) = dirty.scheduler_context(view);
+        builder.examined += counted + waiting.len();
+        schedule::place(&mut builder, context, waiting);
+    }
+    dirty.verdicts.plan(&mut builder);
+    let requests = std::mem::take(&mut dirty.requests);
+    if work.deployments {
+        dirty.wake_deployments(deployment::drive::plan(&mut builder, &requests));
+    }
+    // Last, because the other groups expect the present spec of the proxy.
+    proxy::plan(&mut builder);
+    rest.postponed = builder.take_left();
+    rest.short = builder.take_short();
+    rest.awaited = builder.take_awaited();
+    let (mut plan, wakes) = builder.finish();
+    dirty.keep(rest, wakes);
+    plan.wake_at = plan.wake_at.into_iter().chain(dirty.wake_at()).min();
+    plan
+}
+
+/// Allocates for networks, and gives nodes their addresses on the ingress network.
+fn allocate_networks(builder: &mut PlanBuilder<'_>, work: &Work, rest: &mut Work) {
+    for id in &work.networks {
+        let Some(network) = builder.view.network(id).cloned() else { continue };
+        if !builder.fits(|builder| allocate::network(builder, &network)) {
+            rest.networks.insert(*id);
+        }
+    }
+    for id in work.nodes.iter().chain(&work.unaddressed) {
+        let Some(node) = builder.view.node(id).cloned() else { continue };
+        if !builder.fits(|builder| allocate::node(builder, &node)) {
+            rest.unaddressed.insert(*id);
+        }
+    }
+}
+
+/// Evicts tasks that exceed the resources of their nodes. Returns the affected services by node.
+fn evict(builder: &mut PlanBuilder<'_>, work: &mut Work) -> Vec<(NodeId, Vec<ServiceId>)> {
+    let nodes = std::mem::take(&mut work.nodes).into_iter();
+    let evicting: Vec<_> = nodes.map(|node| (node, evict::node(builder, node))).collect();
+    work.services.extend(evicting.iter().flat_map(|(_, services)| services));
+    evicting
+}
+
+/// Replaces marks by the objects that must be planned: a removed service by its tasks, and a slot
+/// by its whole service if they depend on each other. Returns the slots that can be planned alone.
+fn complete(view: &Snapshot, work: &mut Work) -> Vec<(ServiceId, NodeId)> {
+    let part = |&(service, node): &(ServiceId, NodeId)| is_part_of_more(view, service, node);
+    let slots = std::mem::take(&mut work.slots);
+    let (whole, mut slots): (Vec<_>, Vec<_>) = slots.into_iter().partition(part);
+    work.services.extend(whole.into_iter().map(|(service, _)| service));
+    slots.retain(|(service, _)| !work.services.contains(service));
+    work.services.retain(|service| {
+        let is_there = view.service(service).is_some();
+        if !is_there {
+            work.loose.extend(view.tasks_of_service(service).map(|task| task.id));
+        }
+        is_there
+    });
+    slots
+}
+
+/// Fills more slots of services that have no other mark.
+fn go_on_filling(builder: &mut PlanBuilder<'_>, work: &Work, rest: &mut Work) {
+    for (service, fill) in &work.fills {
+        if work.services.contains(service) {
+            continue;
+        }
+        let filled = if builder.is_full() {
+            Filled::Part(*fill)
+        } else {
+            orchestrate::resume(builder, *service, *fill)
+        };
+        match filled {
+            Filled::Whole => {}
+            Filled::Part(fill) => _ = rest.fills.insert(*service, fill),
+            Filled::Changed => _ = rest.services.insert(*service),
+        }
+    }
+}
+
+fn plan_service(builder: &mut PlanBuilder<'_>, service: ServiceId) {
+    let tasks = builder.view.tasks_of_service(&service).cloned().collect();
+    plan_tasks(builder, service, None, tasks);
+}
+
+/// Plans a global service on one node.
+fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
+    let tasks = builder.view.tasks_of_service_on_node(&service, &node).cloned().collect();
+    plan_tasks(builder, service, Some(node), tasks);
+}
+
+/// True if the slot cannot be planned alone, because an update is running or may start, because the
+/// service is a job, or because it is stopped or removed.
+fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
+    let Some(service) = view.service(&id) else { return true };
+    let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
+    let mut other_spec = false;
+    while let Some(task) = tasks.next() {
+        let counts = task.wanted() || tasks.peek().is_none();
+        other_spec |= counts && task.spec_version() != service.meta.spec_version;
+    }
+    let is_held = service.removal.is_some() || service.run_state != RunState::Started;
+    other_spec || service.is_updating() || service.spec.mode.is_job() || is_held
+}
+
+fn plan_tasks(
+    builder: &mut PlanBuilder<'_>,
+    service: ServiceId,
+    only: Option<NodeId>,
+    mut tasks: Vec<Arc<Task>>,
+) {
+    builder.examined += 1 + tasks.len();
+    if stack_removal::finish(builder, service) {
+        return;
+    }
+    reap::service(builder, &mut tasks);
+    builder.under_review.extend(tasks.iter().filter(|it| it.is_under_review()).map(|it| it.id));
+    if let Some(found) = builder.view.service(&service).cloned() {
+        first_run::decide(builder, &found, &tasks);
+        match allocate::service(builder, &found) {
+            // The change of the endpoint will mark the service again.
+            Allocated::Changed => return,
+            Allocated::Missing(missing) => builder.lack(ObjectId::Service(service), missing),
+            Allocated::Ready => {}
+        }
+        if orchestrate::run_state::holds(builder, &found, &tasks) {
+            return;
+        }
+        let cancelled = deployment::jobs::cancellation(builder.view, &found);
+        let unmet = cancelled
+            .or_else(|| release_point::awaited(builder.view, &found))
+            .or_else(|| unmet_dependency(builder.view, &found));
+        if let Some(unmet) = unmet.or_else(|| missing_primary(builder.view, &found)) {
+            builder.hold_back(service, unmet);
+        }
+        volumes::holders::record(builder, &found);
+        if sidecars::primary_names(&found).next().is_some() {
+            builder.follow(service);
+        }
+    }
+    allocate::tasks(builder, &tasks);
+    orchestrate::service(builder, service, only, &tasks);
+    for task in &tasks {
+        schedule::enqueue(builder, task);
+    }
+}
+
+/// Plans a task without a service, or with a removed one.
+fn plan_loose(builder: &mut PlanBuilder<'_>, task: TaskId) {
+    let Some(task) = builder.view.task(&task) else { return };
+    builder.examined += 1;
+    reap::loose(builder, task);
+    if let Some(service) = task.service() {
+        return orchestrate::left_over(builder, service, task);
+    }
+    allocate::task(builder, task);
+    schedule::enqueue(builder, task);
+}

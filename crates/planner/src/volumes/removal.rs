@@ -1,0 +1,177 @@
+//! Decides whether a volume may be removed.
+
+use std::sync::Arc;
+
+use swarm_state::{Referrer, Removal, Snapshot};
+use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
+use swarm_types::{Change, Node, ServiceId, Volume};
+
+use crate::facts::mounts::Mounter;
+
+/// Decides whether a node may delete its copy of a volume. Returns the change that must be committed
+/// first, if the managers have to forget the volume, and warnings.
+///
+/// # Errors
+///
+/// A message for the user if the copy must stay.
+pub fn release_volume(
+    view: &Snapshot,
+    node: &Node,
+    copy: &ReportedVolume,
+    removal: Removal,
+) -> Result<(Option<Change>, Vec<String>), String> {
+    let name = &copy.name;
+    if removal == Removal::Prune && view.unreported_nodes().next().is_some() {
+        return Err(format!(
+            "volume {name} may belong to a service that the recovered cluster does not know: start \
+             its former nodes, or remove them as `swarm doctor` advises"
+        ));
+    }
+    let is_used = |volume: &&Arc<Volume>| {
+        volume.operations().any(|it| {
+            (it.node, &it.copy) == (node.id, name)
+                || volume.is_current_copy(node.id, name, copy.mark)
+        })
+    };
+    if let Some(reason) = view.volumes().find(is_used).and_then(|it| it.busy_reason()) {
+        return Err(reason);
+    }
+    let adopter = view.volumes().find(|it| {
+        it.node == Some(node.id)
+            && matches!(&it.copy, CurrentCopy::Adopted(source) if source == name)
+    });
+    let volume = adopter.or_else(|| view.volume_by_name(name)).map(AsRef::as_ref);
+    let is_current = volume.is_some_and(|it| adopter.is_some() || is_current(view, it, node, copy));
+    let checked = check_referrers(view, Some(node), name, volume, removal);
+    let is_needed = checked.is_err();
+    // After a restore, or on a host that has joined again, the data waits for an adoption.
+    let has_data = volume.zip(copy.mark).is_some_and(|(volume, mark)| {
+        volume.is_older_than(&mark) || volume.required_copy().is_some_and(|it| it.accepts(&mark))
+    });
+    let mut warnings = match checked {
+        _ if !is_current && !has_data && removal == Removal::Named => Vec::new(),
+        checked => checked?,
+    };
+    let is_stale = match volume {
+        Some(volume) => volume.scope == VolumeScope::Single && !is_current,
+        None => copy.mark.is_some(),
+    };
+    if is_stale && removal == Removal::Prune {
+        return Err(format!(
+            "volume {name} is not the current copy, and may have data that no other copy has: \
+             remove it with `swarm volume rm --node self {name}`"
+        ));
+    }
+    let is_last = |volume: &Volume| {
+        let is_per_node = volume.scope == VolumeScope::PerNode;
+        is_per_node && !is_needed && view.nodes_reporting(name).all(|it| it.id == node.id)
+    };
+    let forgotten = volume.filter(|it| is_current || is_last(it));
+    warnings.extend(forgotten.into_iter().flat_map(|it| other_copies(view, it, node, name)));
+    Ok((forgotten.map(|it| Change::RemoveVolume(it.id)), warnings))
+}
+
+/// A warning for each standby copy and old copy that outlives the `removed` copy on `home`.
+fn other_copies(view: &Snapshot, volume: &Volume, home: &Node, removed: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for node in view.nodes() {
+        for ReportedVolume { name, mark, .. } in &node.volumes {
+            let is_removed = node.id == home.id && name == removed;
+            if mark.is_some_and(|it| it.volume == volume.id) && !is_removed {
+                let host = node.reference(view.namesakes(node));
+                warnings.push(format!(
+                    "a copy stays on {host}: remove it with `swarm volume rm --node {host} {name}`"
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+/// Decides whether the managers may forget a volume whose data no node can delete. Returns warnings.
+///
+/// # Errors
+///
+/// A message for the user if a service or a rollback needs the volume.
+pub fn forget_volume(view: &Snapshot, volume: &Volume) -> Result<Vec<String>, String> {
+    check_referrers(view, None, volume.name(), Some(volume), Removal::Named)
+}
+
+fn check_referrers(
+    view: &Snapshot,
+    node: Option<&Node>,
+    name: &str,
+    volume: Option<&Volume>,
+    removal: Removal,
+) -> Result<Vec<String>, String> {
+    let referrers =
+        view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal));
+    removal.check(&format!("volume {name}"), referrers).map_err(|user| match user {
+        Referrer::Service(_) => {
+            format!("volume {name} is in use by {user}: remove the service first")
+        }
+        _ => format!("volume {name} is in use by {user}"),
+    })
+}
+
+/// True if the copy has the data of a `single` volume.
+fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolume) -> bool {
+    match view.volume_node(volume) {
+        _ if volume.scope == VolumeScope::PerNode => false,
+        // The node may not know the mark of a copy that its pool hides.
+        Some(home) if home == node.id && node.pool_fault(&copy.name).is_some() => {
+            !volume.is_other_copy(Some(home), home, &copy.name)
+        }
+        Some(_) => volume.is_current_copy(node.id, &copy.name, copy.mark),
+        None => {
+            let is_only = view.nodes_reporting(volume.name()).all(|it| it.id == node.id);
+            let is_own = copy.mark.is_none_or(|mark| mark.volume == volume.id);
+            volume.copy == CurrentCopy::Initial && is_only && is_own
+        }
+    }
+}
+
+/// True if the referrer needs the volume. A service needs those that its image is known to declare, and a prune
+/// also spares those that an image may declare.
+fn is_mounted(
+    view: &Snapshot,
+    referrer: Referrer<'_>,
+    node: Option<&Node>,
+    name: &str,
+    volume: Option<&Volume>,
+    removal: Removal,
+) -> bool {
+    let mounter = match referrer {
+        Referrer::Service(service) => Some(Mounter::of_service(service)),
+        Referrer::Previous(service, spec) => Some(Mounter::of_spec(service.id, spec)),
+        Referrer::Revision(_, spec) => {
+            let id =
+                view.service_by_name(&spec.annotations.name).map_or(ServiceId::MIN, |it| it.id);
+            Some(Mounter::of_spec(id, spec))
+        }
+        // The node itself refuses while a container mounts the copy. It knows that before the managers.
+        Referrer::Task(_) => None,
+    };
+    let (tracked_name, slot) = volume.map_or((name, 1), |it| (it.name(), it.slot));
+    mounter.is_some_and(|mounter| {
+        let is_tracked = match removal {
+            Removal::Named => {
+                let is_declared = |path| mounter.anonymous(path, slot).name == tracked_name;
+                !mounter.mounts_of(tracked_name, slot).is_empty()
+                    || matches!(referrer, Referrer::Service(_))
+                        && mounter.image_paths(view).into_iter().any(is_declared)
+            }
+            Removal::Prune => mounter.has_volume(view, tracked_name, slot),
+        };
+        is_tracked
+            || node
+                .is_some_and(|node| slots_in(name).any(|slot| mounter.names_on(node, name, slot)))
+    })
+}
+
+/// The slots for which a template could give that name: 1, and each number at the end of its digits.
+pub(super) fn slots_in(name: &str) -> impl Iterator<Item = u64> {
+    let numbers = name.split(|letter: char| !letter.is_ascii_digit());
+    let endings = numbers.flat_map(|digits| (0..digits.len()).filter_map(|at| digits.get(at..)));
+    endings.filter_map(|digits| digits.parse().ok()).chain([1])
+}
