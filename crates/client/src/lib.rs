@@ -49,6 +49,7 @@ mod attachments;
 mod audit_log;
 mod backup;
 mod builds;
+mod changelog;
 mod check_node;
 mod cluster;
 mod cluster_volumes;
@@ -59,7 +60,6 @@ mod error;
 mod files;
 #[cfg(test)]
 mod fixture;
-mod history;
 mod images;
 mod last_output;
 mod local;
@@ -112,6 +112,7 @@ pub use attachments::{AttachedLink, Attachment, NewAttachment};
 pub use audit_log::{AuditEntry, AuditLog};
 pub use backup::{Backup, Restoring};
 pub use builds::{BuildStep, BuilderConnection, RunningBuild};
+pub use changelog::ChangelogEntry;
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
 pub use cluster_volumes::{
@@ -122,7 +123,6 @@ pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,
 };
 pub use error::{ClientError, RemoteError};
-pub use history::HistoryEntry;
 pub use images::{Image, ImageRemoval, RemovedImage};
 pub use local::{
     Founded, Info, JoinToken, Joined, Joining, Leaving, LocalState, NewCluster, Versions,
@@ -215,7 +215,7 @@ pub struct Client {
     allow_second_writer: bool,
     /// A service update counts as an explicit request for its image.
     allow_older_image: bool,
-    /// The command that all changes are part of, for the history.
+    /// The command that all changes are part of, for the changelog.
     command: Option<AsciiMetadataValue>,
     /// Whether the node is on another host.
     is_remote: bool,
@@ -335,7 +335,7 @@ impl Client {
         Self { allow_older_image: allow, ..self.clone() }
     }
 
-    /// The same connection, whose changes the history shows as one run of `command`.
+    /// The same connection, whose changes the changelog shows as one run of `command`.
     #[must_use]
     pub fn for_command(&self, command: &str) -> Self {
         let run: RequestId = IdSource::system().draw();

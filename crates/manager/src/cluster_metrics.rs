@@ -84,7 +84,7 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         let histories = history_statuses(&snapshot, now.wall(ahead));
         families.extend(volumes::history(snapshot.volumes().map(AsRef::as_ref), &histories));
         families.extend(volumes::pools(snapshot.nodes().map(AsRef::as_ref)));
-        families.extend(routes::families(&snapshot, &core.requests.history()));
+        families.extend(routes::families(&snapshot, &core.requests.series()));
     }
     families
 }

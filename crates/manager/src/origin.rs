@@ -1,4 +1,4 @@
-//! Where the changes of a call come from, for the history of the cluster.
+//! Where the changes of a call come from, for the changelog of the cluster.
 
 use std::fs;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ tokio::task_local! {
     static USER: Arc<str>;
 }
 
-/// Calls the node's socket for a user whom this process has authenticated. The history then names this
+/// Calls the node's socket for a user whom this process has authenticated. The changelog then names this
 /// user instead of the socket.
 pub async fn for_user<T>(user: Arc<str>, call: impl Future<Output = T>) -> T {
     USER.scope(user, call).await

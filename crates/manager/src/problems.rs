@@ -92,7 +92,7 @@ pub(crate) fn observations(core: &Core, snapshot: &Snapshot) -> Observations {
 fn local_observations(core: &Core, snapshot: &Snapshot) -> Observations {
     let ClockReading { now, ahead: clock_ahead } = core.raft.clock();
     let root_expires_at = snapshot.cluster().and_then(|it| root_expiry(&it.root_ca.cert).ok());
-    let requests = core.requests.history();
+    let requests = core.requests.series();
     Observations { now, clock_ahead, root_expires_at, requests, ..Observations::default() }
 }
 

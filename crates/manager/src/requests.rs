@@ -1,7 +1,7 @@
 //! Collects the counts of requests that the nodes of the proxy report.
 //!
 //! A manager passes the reports of its nodes to all other managers. So each one answers for the whole
-//! cluster, and a new leader has the history. A lost message is not repeated: rates stay right without it.
+//! cluster, and a new leader has the series. A lost message is not repeated: rates stay right without it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use prost::Message;
 use swarm_crypto::Credentials;
-use swarm_planner::RequestHistory;
+use swarm_planner::RequestSeries;
 use swarm_proto::v1::managers_client::ManagersClient;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -32,19 +32,19 @@ type RouteKey = (ServiceId, String);
 /// The counts of one manager.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    history: Mutex<Arc<RequestHistory>>,
+    series: Mutex<Arc<RequestSeries>>,
     /// Reports from this manager's nodes since the last call to the other managers.
     unshared: Mutex<BTreeMap<RouteKey, RequestCounts>>,
 }
 
 impl Requests {
     pub(crate) fn new(now: ClusterTime) -> Self {
-        Self { history: Mutex::new(Arc::new(RequestHistory::new(now))), unshared: Mutex::default() }
+        Self { series: Mutex::new(Arc::new(RequestSeries::new(now))), unshared: Mutex::default() }
     }
 
-    /// The present history. Drop it soon: a concurrent write has to copy it.
-    pub(crate) fn history(&self) -> Arc<RequestHistory> {
-        Arc::clone(&lock(&self.history))
+    /// The present series. Drop it soon: a concurrent write has to copy it.
+    pub(crate) fn series(&self) -> Arc<RequestSeries> {
+        Arc::clone(&lock(&self.series))
     }
 
     /// Takes the report of a node. Counts can roll a release back, so the node must run the proxy.
@@ -73,13 +73,13 @@ impl Requests {
 
     /// Adds counts that a manager has accepted from its nodes.
     pub(crate) fn record(&self, routes: Vec<v1::RouteRequests>, now: ClusterTime) {
-        let mut history = lock(&self.history);
+        let mut series = lock(&self.series);
         for (route, counts) in routes.into_iter().filter_map(decode) {
-            Arc::make_mut(&mut history).record(route, &counts, now);
+            Arc::make_mut(&mut series).record(route, &counts, now);
         }
     }
 
-    /// Moves the new reports into the history, and returns them for the other managers.
+    /// Moves the new reports into the series, and returns them for the other managers.
     fn flush(&self, view: &Snapshot, now: ClusterTime) -> Vec<v1::RouteRequests> {
         let unshared = std::mem::take(&mut *lock(&self.unshared)).into_iter();
         let routes =
@@ -89,8 +89,7 @@ impl Requests {
                 counts: Some((&counts).into()),
             }));
         self.record(routes.clone(), now);
-        Arc::make_mut(&mut lock(&self.history))
-            .expire(now, |id, address| exists(view, id, address));
+        Arc::make_mut(&mut lock(&self.series)).expire(now, |id, address| exists(view, id, address));
         routes
     }
 }

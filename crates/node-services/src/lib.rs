@@ -53,7 +53,7 @@ pub use crate::host_check::HostCheck;
 use crate::images::Store;
 pub use crate::membership::{Member, Membership};
 use crate::tasks::permits::Permits;
-pub use crate::tasks::usage::UsageHistory;
+pub use crate::tasks::usage::UsageSeries;
 use crate::tasks::{Callers, Tasks, stored_logs};
 use crate::volumes::Volumes;
 
@@ -78,7 +78,7 @@ pub struct LocalNode {
     /// Ends all calls.
     pub stopping: CancellationToken,
     /// CPU and memory of this node's tasks over the last week.
-    pub usage: UsageHistory,
+    pub usage: UsageSeries,
     /// The audit log, which the services only read.
     pub audit: AuditLog,
 }

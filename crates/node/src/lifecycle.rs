@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use swarm_crypto::key_file::KeyFileError;
 use swarm_crypto::{KeyFile, UnlockKey};
-use swarm_node_services::{LocalNode, Membership, UsageHistory};
+use swarm_node_services::{LocalNode, Membership, UsageSeries};
 use swarm_types::spec::node::NodeRole;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -68,7 +68,7 @@ impl Lifecycle {
             host_check: node_check::of(&daemon, view.subscribe()),
             tracker: daemon.tracker.clone(),
             stopping: daemon.stopping.clone(),
-            usage: UsageHistory::default(),
+            usage: UsageSeries::default(),
             audit: daemon.audit.clone(),
         };
         let mut this = Self {

@@ -114,7 +114,7 @@ pub use admission::{
 pub use allocate::default_mtu;
 pub use deployment::secret_versions::{Rotation, Version, rotation};
 pub use deployment::{
-    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, ReplacedBinds,
+    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_LIMIT, ReplacedBinds,
     RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, release_stage,
     service_progress, start_stack, stop_stack, upload_payload,
 };
@@ -128,7 +128,7 @@ pub use plan::{MAX_CHANGES, Plan, Why};
 pub use problems::forecast::forecast;
 pub use problems::observations::Observations;
 pub use problems::{cluster_backup_faults, problems};
-pub use proxy::requests::RequestHistory;
+pub use proxy::requests::RequestSeries;
 pub use proxy::route_status::{add_requests, route_statuses};
 pub use proxy::{ProxyRefusal, check_proxy};
 pub use restore::{

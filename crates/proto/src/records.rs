@@ -179,7 +179,7 @@ pub(crate) fn write_object(object: &Object) -> Wire {
     }
 }
 
-/// An object as the history keeps it.
+/// An object as the changelog keeps it.
 #[must_use]
 pub fn encode_object(object: &Object) -> Vec<u8> {
     v1::Record { record: Some(write_object(object)) }.encode_to_vec()

@@ -20,10 +20,10 @@ use swarm_types::{
 };
 
 use crate::attributes::Attribute;
+use crate::changelog::Changelog;
 use crate::claims::{Claim, Holdings, PortKey};
 use crate::event::Event;
 use crate::hash::Sum;
-use crate::history::History;
 use crate::map::Map;
 use crate::routes::RouteKey;
 use crate::side_tables::SideTables;
@@ -83,7 +83,7 @@ pub(crate) struct Tables {
     /// Tasks below ASSIGNED.
     pub(crate) unassigned: Map<TaskId, Row>,
     /// Past changes of specs.
-    pub(crate) history: History,
+    pub(crate) changelog: Changelog,
     /// Hash of all objects, templates and side tables.
     pub(crate) sum: Sum,
 }

@@ -65,11 +65,11 @@ compile_error!("a panic while applying a group must refuse the group: panic=abor
 
 mod apply;
 mod attributes;
+mod changelog;
 mod claims;
 mod event;
 mod folders;
 mod hash;
-mod history;
 mod host_access;
 mod index;
 mod kind;
@@ -85,9 +85,9 @@ mod snapshot;
 mod state;
 mod task_table;
 
+pub use changelog::entries::ChangelogEntry;
+pub use changelog::{CHANGELOG_AGE, CHANGELOG_MEMORY, CHANGELOG_MIN_ENTRIES};
 pub use event::{Batch, Event};
-pub use history::entries::HistoryEntry;
-pub use history::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES};
 pub use references::{Referrer, Removal};
 pub use request::{REQUEST_LIMIT, REQUEST_MEMORY, REQUEST_MIN_ENTRIES};
 pub use restore::RestoreError;

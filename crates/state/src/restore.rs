@@ -101,7 +101,7 @@ impl State {
                         return Err(RestoreError::ChangeOutOfOrder(change.object));
                     }
                     last = change.index;
-                    state.tables.history.insert(change);
+                    state.tables.changelog.insert(change);
                 }
             }
         }

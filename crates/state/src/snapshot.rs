@@ -20,10 +20,10 @@ use swarm_types::{
 };
 
 use crate::apply::{self, Txn, exists};
+use crate::changelog::entries::{ChangelogEntry, entries};
 use crate::claims::{Claim, NameOf, PortKey};
 use crate::event::Event;
 use crate::hash::Sum;
-use crate::history::entries::{HistoryEntry, entries};
 use crate::index::Tables;
 use crate::kind::service_references;
 use crate::request::Requests;
@@ -48,11 +48,11 @@ pub(crate) struct View {
     pub(crate) at: ClusterTime,
 }
 
-/// The hash of the whole state: objects, templates, history, requests and clock.
+/// The hash of the whole state: objects, templates, changelog, requests and clock.
 pub(crate) fn state_hash(tables: &Tables, requests: &Requests, at: ClusterTime) -> [u8; 32] {
     let mut sum = Sum::of(&canonical::clock(at));
     sum.add(tables.sum);
-    sum.add(tables.history.sum());
+    sum.add(tables.changelog.sum());
     sum.add(requests.sum());
     sum.bytes()
 }
@@ -115,7 +115,7 @@ impl Snapshot {
         self.0.at
     }
 
-    /// Hash of objects, templates, history, remembered requests and clock. Replicas that applied the
+    /// Hash of objects, templates, changelog, remembered requests and clock. Replicas that applied the
     /// same entries have the same one.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {
@@ -201,7 +201,7 @@ impl Snapshot {
     }
 
     /// The objects as they would be if the next entry had one group with these changes. The result
-    /// is for planning only: its hash, history and requests are not updated.
+    /// is for planning only: its hash, changelog and requests are not updated.
     ///
     /// # Errors
     ///
@@ -366,14 +366,14 @@ impl Snapshot {
 
     /// The past changes of specs that are kept, the newest first.
     #[must_use]
-    pub fn history(&self) -> Vec<HistoryEntry<'_>> {
+    pub fn changelog(&self) -> Vec<ChangelogEntry<'_>> {
         entries(&self.0.tables)
     }
 
     /// The origin of a recorded change, by the index of its log entry.
     #[must_use]
     pub fn origin(&self, index: u64, object: ObjectId) -> Option<&Origin> {
-        self.0.tables.history.origin(index, object)
+        self.0.tables.changelog.origin(index, object)
     }
 
     /// The level at which the cluster writes. All of its managers know it.
@@ -389,8 +389,8 @@ impl Snapshot {
         let header = SnapshotHeader { applied: view.applied, at: view.at, hash: self.hash() };
         let requests = view.requests.iter().map(|it| Record::Request(it.clone()));
         let objects = self.objects().map(Record::Object).chain(view.tables.side.records());
-        let history = view.tables.history.iter().map(|it| Record::PastChange((**it).clone()));
-        std::iter::once(Record::Header(header)).chain(objects).chain(requests).chain(history)
+        let changelog = view.tables.changelog.iter().map(|it| Record::PastChange((**it).clone()));
+        std::iter::once(Record::Header(header)).chain(objects).chain(requests).chain(changelog)
     }
 
     fn objects(&self) -> impl Iterator<Item = Object> {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use swarm_types::{ClusterTime, Entry, Group, HashCheck, Refusal, known_level};
 
 use crate::apply::{self, Txn};
+use crate::changelog;
 use crate::event::Batch;
-use crate::history;
 use crate::index::Tables;
 use crate::request::Requests;
 use crate::snapshot::{Snapshot, View, state_hash};
@@ -242,8 +242,8 @@ impl Pass {
             let Txn { tables, events, index, wall, level, .. } = &mut self.txn;
             let events = events.get(written..).unwrap_or_default();
             tables.account(events);
-            if *level >= history::FIRST_LEVEL {
-                tables.history.record(events, group, *index, *wall);
+            if *level >= changelog::FIRST_LEVEL {
+                tables.changelog.record(events, group, *index, *wall);
             }
             Ok(())
         }));

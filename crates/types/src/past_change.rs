@@ -1,4 +1,4 @@
-//! The history of the cluster: which specs changed, who asked for it, and the specs before. Also, which
+//! The changelog of the cluster: which specs changed, who asked for it, and the specs before. Also, which
 //! nodes went down or returned.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub struct Origin {
     pub is_deployer: bool,
 }
 
-/// A history entry: a spec changed, or a node went down or returned.
+/// A changelog entry: a spec changed, or a node went down or returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PastChange {
     /// Index of the log entry that made it.
@@ -31,7 +31,7 @@ pub struct PastChange {
     pub object: ObjectId,
     /// The encoded object before, without data of secrets and configs. Empty if it did not exist.
     pub before: Vec<u8>,
-    /// Number of earlier changes of the object by the same caller that a full history has merged into this
+    /// Number of earlier changes of the object by the same caller that a full changelog has merged into this
     /// one. `before` is then the object before the first of them.
     pub merged: u64,
 }

@@ -23,7 +23,7 @@ pub enum Record {
     FolderTie(Box<FolderTie>),
     /// A request that may still be retried.
     Request(RememberedRequest),
-    /// An entry of the history.
+    /// An entry of the changelog.
     PastChange(PastChange),
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
     pub(crate) tasks: Vec<Task>,
     /// Those of the page's stack, newest first; on other pages, the newest one of each stack.
     pub(crate) deployments: Vec<DeploymentView>,
-    /// The history of the page's stack, service or deployment, newest first.
+    /// The changelog of the page's stack, service or deployment, newest first.
     pub(crate) changes: Vec<StackChange>,
     pub(crate) volumes: Vec<ClusterVolume>,
     pub(crate) routes: Vec<RouteStatus>,
@@ -51,7 +51,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Reads what the page at `address` shows. `earlier` is the last result for that page, or the
-    /// default. It saves reading the history again, and searching all tasks.
+    /// default. It saves reading the changelog again, and searching all tasks.
     pub(crate) async fn read(
         client: &Client,
         address: &Address,

@@ -5,9 +5,9 @@
 //! [`remove`] uses one request for all services, and one for each other object. After an interruption,
 //! the same command continues.
 
+mod changelog;
 mod deploy;
 mod deployments;
-mod history;
 mod remove;
 mod restore;
 mod run_state;
@@ -19,8 +19,8 @@ use swarm_types::spec::Annotations;
 
 use crate::{Client, ClientError, Consistency, ServiceRow};
 
+pub use changelog::{SpecChange, StackChange};
 pub use deploy::{DeployOutcome, ImageLookup, WriteMode};
-pub use history::{SpecChange, StackChange};
 pub use remove::StackRemoval;
 pub use restore::{RestoreOutcome, RestoreStack};
 pub use run_state::stack_state;

@@ -1,17 +1,17 @@
 //! Metrics of the requests to routes, over all proxies.
 
 use prometheus::proto::{Bucket, Histogram, Metric, MetricFamily, MetricType};
-use swarm_planner::RequestHistory;
+use swarm_planner::RequestSeries;
 use swarm_state::Snapshot;
 use swarm_types::route::requests::{LATENCY_BOUNDS_MS, RequestCounts};
 
 use super::{metric_family, number};
 
-pub(super) fn families(snapshot: &Snapshot, history: &RequestHistory) -> [MetricFamily; 3] {
+pub(super) fn families(snapshot: &Snapshot, series: &RequestSeries) -> [MetricFamily; 3] {
     let routes = Vec::from_iter(snapshot.routes().map(|(service, route)| {
         let names = &service.spec.annotations;
         let labels = [names.stack().to_owned(), names.name.clone(), route.address()];
-        (labels, history.total(&(service.id, route.address())))
+        (labels, series.total(&(service.id, route.address())))
     }));
     let family = |kind, name: &str, help: &str, value: fn(&RequestCounts) -> u64| {
         let samples = routes.iter().map(|(labels, it)| (labels.clone(), number(value(it))));

@@ -16,9 +16,9 @@ impl Control {
         let view = self.view(request.stale).await?;
         let root = cluster(&view.snapshot)?.internal_root.as_ref();
         let mut routes = route_statuses(&view.snapshot, Timestamp::now());
-        let history = self.core.requests.history();
+        let series = self.core.requests.series();
         let now = self.core.raft.now();
-        routes.iter_mut().for_each(|route| add_requests(&view.snapshot, route, &history, now));
+        routes.iter_mut().for_each(|route| add_requests(&view.snapshot, route, &series, now));
         Ok(v1::ListRoutesResponse {
             routes: routes.iter().map(Into::into).collect(),
             internal_root: root.map(|it| it.chain.clone()).unwrap_or_default(),

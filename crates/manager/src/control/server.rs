@@ -260,7 +260,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::ListHistoryRequest>,
     ) -> Answer<v1::ListHistoryResponse> {
         self.caller(&request)?;
-        self.history(request.into_inner()).await.map(Response::new)
+        self.changelog(request.into_inner()).await.map(Response::new)
     }
 
     async fn forecast_loss(

@@ -1,4 +1,4 @@
-//! Finds the last `docker stack deploy` of a stack in the history, so that it can be rolled back.
+//! Finds the last `docker stack deploy` of a stack in the changelog, so that it can be rolled back.
 //!
 //! Docker's client sends one call for each service, and does not say which calls belong together. Changes
 //! by the same caller with short pauses between them count as one deploy.
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use swarm_planner::{EarlierSpec, RollbackTarget};
 use swarm_proto::records::decode_object;
-use swarm_state::{HistoryEntry, Snapshot};
+use swarm_state::{ChangelogEntry, Snapshot};
 use swarm_types::object::deployment::VersionChange;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, ObjectId, PastChange, Timestamp};
@@ -18,17 +18,17 @@ use tonic::Status;
 ///
 /// # Errors
 ///
-/// `FAILED_PRECONDITION` if the history may lack that deploy, or a part of it.
+/// `FAILED_PRECONDITION` if the changelog may lack that deploy, or a part of it.
 pub(super) fn rollback_target(
     view: &Snapshot,
     stack: &str,
 ) -> Result<Option<RollbackTarget>, Status> {
     let since = view.deployments_of(stack).last().map_or(0, |it| it.meta.spec_version);
-    let history = view.history();
+    let changelog = view.changelog();
     let mut specs = BTreeMap::<String, EarlierSpec>::new();
     let mut later = None::<&PastChange>;
     let mut versions = Vec::new();
-    for entry in history.iter().take_while(|entry| entry.change.index > since) {
+    for entry in changelog.iter().take_while(|entry| entry.change.index > since) {
         let change = entry.change;
         let origin = &entry.change.origin;
         // Commands of `swarm` have a run, and the managers have no caller.
@@ -59,7 +59,7 @@ pub(super) fn rollback_target(
         let keeps_scale = present != after.map(|spec| spec.mode);
         specs.entry(name).or_insert(EarlierSpec { spec: None, keeps_scale }).spec = before;
     }
-    for (index, at) in forgotten_changes(view, &history, stack) {
+    for (index, at) in forgotten_changes(view, &changelog, stack) {
         let is_before_deploy = later
             .is_some_and(|first| index < first.index && first.at.since(at) > PastChange::MAX_PAUSE);
         if index > since && !is_before_deploy {
@@ -79,15 +79,16 @@ fn incomplete(stack: &str) -> Status {
     ))
 }
 
-/// The log index and the time of each service's last change that the history has dropped. The history drops
+/// The log index and the time of each service's last change that the changelog has dropped. The changelog drops
 /// an object's entries from the oldest on, so that change wrote the oldest spec that is still known.
 fn forgotten_changes(
     view: &Snapshot,
-    history: &[HistoryEntry<'_>],
+    changelog: &[ChangelogEntry<'_>],
     stack: &str,
 ) -> Vec<(u64, Timestamp)> {
     let mut oldest = BTreeMap::new();
-    for entry in history.iter().filter(|entry| matches!(entry.change.object, ObjectId::Service(_)))
+    for entry in
+        changelog.iter().filter(|entry| matches!(entry.change.object, ObjectId::Service(_)))
     {
         oldest.insert(entry.change.object, &entry.change.before);
     }

@@ -50,7 +50,7 @@ impl Control {
         let past = request.since_ns.map(|since| {
             let view = view.clone();
             let kinds = kinds.clone();
-            // A long history takes a while to decode.
+            // A long changelog takes a while to decode.
             tokio::task::spawn_blocking(move || past::events(&view, Timestamp(since), &kinds))
         });
         let past =

@@ -177,7 +177,7 @@ impl LeaderLoop<'_> {
         loop {
             let ClockReading { now, ahead } = self.core.raft.clock();
             self.driver.set_clock_ahead(ahead);
-            self.driver.dirty.set_requests(self.core.requests.history());
+            self.driver.dirty.set_requests(self.core.requests.series());
             let planning = self.core.metrics.rounds.start_timer();
             let plan = self.driver.round(&self.view, now);
             planning.observe_duration();

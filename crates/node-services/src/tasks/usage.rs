@@ -4,7 +4,7 @@
 //! read them only when a user asks.
 
 mod files;
-mod history;
+mod series;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Status;
 
-use self::history::{Counts, History, Key, PERIOD, Point, WEEK};
+use self::series::{Counts, Key, PERIOD, Point, Recording, WEEK};
 use super::TasksByNode;
 use super::remote::{ANSWER, MAX_CONCURRENT_NODES, Remote};
 use super::samples::Cluster;
@@ -27,7 +27,7 @@ use crate::{LocalNode, Member};
 
 /// CPU and memory of the host, and of its tasks, services and stacks. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct UsageHistory(Arc<Mutex<History>>);
+pub struct UsageSeries(Arc<Mutex<Recording>>);
 
 /// Measures while the node is in a cluster, until the daemon stops.
 pub(crate) async fn record(local: LocalNode, dir: PathBuf) {
@@ -40,7 +40,7 @@ pub(crate) async fn record(local: LocalNode, dir: PathBuf) {
             _ => None,
         };
         if local.is_standalone() {
-            *local.usage.lock() = History::default();
+            *local.usage.lock() = Recording::default();
             // The directory is missing, unless the node has just left its cluster.
             let _ = tokio::fs::remove_dir_all(&dir).await;
         }
@@ -177,7 +177,7 @@ async fn ask(
     Ok(usage)
 }
 
-impl UsageHistory {
+impl UsageSeries {
     /// Adds a measurement and stores it. The larger file of the week is written once in each step.
     fn add(
         &self,
@@ -186,10 +186,10 @@ impl UsageHistory {
         dir: &Path,
         node: NodeId,
     ) -> std::io::Result<()> {
-        let mut history = self.lock();
-        let week = history.add(counts, now).then(|| history.week.clone());
-        let hour = history.hour.clone();
-        drop(history);
+        let mut recording = self.lock();
+        let week = recording.add(counts, now).then(|| recording.week.clone());
+        let hour = recording.hour.clone();
+        drop(recording);
         files::store(dir, node, &hour, week.as_ref())
     }
 
@@ -215,12 +215,12 @@ impl UsageHistory {
     }
 
     fn points(&self, key: &Key, request: &v1::UsageRequest) -> Vec<Point> {
-        let history = self.lock();
-        let series = if request.week { &history.week } else { &history.hour };
+        let recording = self.lock();
+        let series = if request.week { &recording.week } else { &recording.hour };
         series.get(key).cloned().unwrap_or_default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, History> {
+    fn lock(&self) -> MutexGuard<'_, Recording> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

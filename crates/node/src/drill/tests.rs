@@ -161,7 +161,7 @@ fn drill_keeps_settings_users_and_public_certificates() {
     assert_eq!(drill.user_by_name("ann").unwrap().rights, Rights::admin());
     assert_eq!(Vec::from_iter(drill.certificates().map(|it| it.host())), ["shop.example"]);
     let former = swarm_types::ObjectId::Cluster(original.cluster().unwrap().id);
-    assert!(original.history().iter().any(|it| it.change.object == former));
-    assert!(drill.history().iter().all(|it| it.change.object != former));
+    assert!(original.changelog().iter().any(|it| it.change.object == former));
+    assert!(drill.changelog().iter().all(|it| it.change.object != former));
     assert!(State::restore(drill.records()).is_ok());
 }

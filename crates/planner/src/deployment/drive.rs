@@ -33,7 +33,7 @@ use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict};
 use super::request_watch::{self, Look, Phase};
 use super::{rollback, service_of};
-use crate::RequestHistory;
+use crate::RequestSeries;
 use crate::facts::sidecars::has_yet_to_follow;
 use crate::facts::slots::restart::{stays_interrupted, was_cut_off};
 use crate::facts::stack::is_same_release;
@@ -41,10 +41,7 @@ use crate::orchestrate::dependencies::awaited_services;
 use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// Plans all active deployments. Returns when to plan them again; `None` if none is active.
-pub(crate) fn plan(
-    builder: &mut PlanBuilder<'_>,
-    requests: &RequestHistory,
-) -> Option<ClusterTime> {
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>, requests: &RequestSeries) -> Option<ClusterTime> {
     let view = builder.view;
     let now = builder.now;
     let mut wakes = Vec::new();
@@ -112,7 +109,7 @@ impl<'v> Step<'v> {
         self.deployment.status.state == DeploymentState::RollingBack
     }
 
-    fn advance(&mut self, ids: &mut IdSource, requests: &RequestHistory) {
+    fn advance(&mut self, ids: &mut IdSource, requests: &RequestSeries) {
         for (position, (entry, status)) in self.deployment.entries().enumerate() {
             let is_awaited = match status.state {
                 RolloutState::InProgress | RolloutState::Healthy => {
@@ -254,7 +251,7 @@ impl<'v> Step<'v> {
     }
 
     /// Judges the requests of the services that have a limit. Returns whether a watch goes on.
-    fn watch_requests(&mut self, history: &RequestHistory) -> bool {
+    fn watch_requests(&mut self, series: &RequestSeries) -> bool {
         let view = self.view;
         let deployment = self.deployment;
         let now = self.now;
@@ -268,7 +265,7 @@ impl<'v> Step<'v> {
             let limit = entry.spec.as_ref().and_then(|it| it.annotations.fields.error_limit);
             let Some(limit) = limit else { continue };
             let Some(service) = service_of(view, deployment.stack(), &entry.name) else { continue };
-            let look = Look { view, history, service, limit, now };
+            let look = Look { view, series, service, limit, now };
             let status = &mut self.status.services[position];
             let watch = status.watch.get_or_insert_with(|| look.begin(deployment));
             if watch.has_ended || status.state == RolloutState::Failed {

@@ -64,7 +64,7 @@ pub use view::deployment_view;
 
 /// Number of deployments of a stack that managers store. The newest completed one is always retained, and
 /// so are those that the stack's history needs.
-pub const REVISION_HISTORY_LIMIT: usize = 10;
+pub const REVISION_LIMIT: usize = 10;
 
 /// The author of a new deployment.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Deployment, Service};
 
 use super::service_of;
-use crate::RequestHistory;
+use crate::RequestSeries;
 use crate::facts::slots::ServiceSlots;
 use crate::proxy::requests::error_rate::{self, Finding, MIN_REQUESTS};
 
@@ -70,7 +70,7 @@ fn serves_visitors(deployment: &Deployment, service: &Service) -> bool {
 /// One evaluation of a service's requests.
 pub(super) struct Look<'a> {
     pub(super) view: &'a Snapshot,
-    pub(super) history: &'a RequestHistory,
+    pub(super) series: &'a RequestSeries,
     pub(super) service: &'a Service,
     pub(super) limit: ErrorLimit,
     pub(super) now: ClusterTime,
@@ -84,7 +84,7 @@ impl Look<'_> {
             return RequestWatch { has_ended: true, warning, ..RequestWatch::default() };
         }
         let size = error_rate::baseline_size(self.limit);
-        let baseline = self.history.before(self.service, deployment.meta.created_at, size);
+        let baseline = self.series.before(self.service, deployment.meta.created_at, size);
         RequestWatch { baseline, ..RequestWatch::default() }
     }
 
@@ -132,9 +132,9 @@ impl Look<'_> {
         }
         let Some(from) = watch.counts_from else { return Ok(()) };
         // A manager that has restarted lacks the earlier counts, and watches for the whole time again.
-        let from = from.max(self.history.started_at);
+        let from = from.max(self.series.started_at);
         let is_over = watch.rolled_out_at.is_some_and(|at| now.since(at.max(from)) >= limit.watch);
-        let after = self.history.since(self.service, from.max(now.before(limit.watch)));
+        let after = self.series.since(self.service, from.max(now.before(limit.watch)));
         let finding = error_rate::judge(limit, watch.baseline, after);
         watch.has_ended = is_over || finding == Finding::FarWorse && now.since(from) >= MIN_WINDOW;
         if watch.has_ended {

@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::{ClusterTime, Deployment};
 
-use super::REVISION_HISTORY_LIMIT;
+use super::REVISION_LIMIT;
 
 /// Maximum number of a stack's deployments that only its history keeps.
 const MAX_FOR_HISTORY: usize = 100;
@@ -42,7 +42,7 @@ pub(super) fn expired<'v>(
     let mut kept = revisions_in_history(view, stack, now);
     kept.truncate(MAX_FOR_HISTORY);
     kept.extend(all.iter().copied().rfind(|it| it.status.state == DeploymentState::Completed));
-    all.truncate((all.len() + 1).saturating_sub(REVISION_HISTORY_LIMIT));
+    all.truncate((all.len() + 1).saturating_sub(REVISION_LIMIT));
     all.retain(|it| kept.iter().all(|other| other.id != it.id));
     all
 }

@@ -30,8 +30,8 @@ use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, old_secrets,
-    previous, service_of,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_LIMIT, declarations, old_secrets, previous,
+    service_of,
 };
 use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::{is_same_release, newest, services_of, was_only_awaited};
@@ -367,7 +367,7 @@ fn completed_revision<'a, 'v>(
         Some(it) if it.status.state == DeploymentState::Completed => return Ok(it),
         Some(it) => format!("has not completed (its state is {})", it.status.state.as_str()),
         None if all.last().is_some_and(|newest| newest.revision > revision) => format!(
-            "was removed from the history, by the limit of {REVISION_HISTORY_LIMIT} revisions or \
+            "was removed from the history, by the limit of {REVISION_LIMIT} revisions or \
              by `swarm stack forget`"
         ),
         None => "does not exist".to_owned(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swarm_types::{ClusterTime, NodeId, ServiceId, Timestamp};
 
-use crate::RequestHistory;
+use crate::RequestSeries;
 
 /// What a manager knows beside the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -26,7 +26,7 @@ pub struct Observations {
     /// When the root certificate of the nodes expires.
     pub root_expires_at: Option<Timestamp>,
     /// The requests that the proxies have reported.
-    pub requests: Arc<RequestHistory>,
+    pub requests: Arc<RequestSeries>,
     /// For a forecast: the nodes that may not get a service's image without the lost node.
     pub without_image: BTreeMap<ServiceId, BTreeSet<NodeId>>,
 }

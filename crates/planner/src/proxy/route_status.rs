@@ -9,7 +9,7 @@ use swarm_types::object::certificate::Certificate;
 use swarm_types::route::{Route, RouteNeed, RouteStatus};
 use swarm_types::{ClusterTime, Service, TaskState, Timestamp};
 
-use crate::RequestHistory;
+use crate::RequestSeries;
 
 /// A route counts as stuck if the next attempt for its certificate is further away than this.
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(120);
@@ -151,14 +151,14 @@ pub(crate) fn stop_fault(service: &Service) -> Option<RouteFault> {
 pub fn add_requests(
     view: &Snapshot,
     route: &mut RouteStatus,
-    history: &RequestHistory,
+    series: &RequestSeries,
     now: ClusterTime,
 ) {
     let key = (route.service, route.address.clone());
-    route.requests = history.last_minute(&key, now);
+    route.requests = series.last_minute(&key, now);
     if route.waits_for.is_none()
         && let Some(service) = view.service(&route.service)
-        && let Some(fault) = history.fault(service, &route.address, now)
+        && let Some(fault) = series.fault(service, &route.address, now)
     {
         route.faults.insert(0, fault);
         route.is_failing = true;

@@ -14,7 +14,7 @@ use swarm_types::{
     TaskState, VolumeId,
 };
 
-use crate::RequestHistory;
+use crate::RequestSeries;
 use crate::facts::mounts::Mounter;
 use crate::fit::node_info::NodeSet;
 use crate::orchestrate::verdicts::VerdictQueue;
@@ -87,7 +87,7 @@ pub struct Dirty {
     node_set: Option<NodeSet>,
     failures: Failures,
     pub(crate) clock_ahead: Duration,
-    pub(crate) requests: Arc<RequestHistory>,
+    pub(crate) requests: Arc<RequestSeries>,
 }
 
 /// The work of one round.
@@ -152,7 +152,7 @@ impl Dirty {
     }
 
     /// Sets the counts of requests for the next round, which releases them.
-    pub fn set_requests(&mut self, requests: Arc<RequestHistory>) {
+    pub fn set_requests(&mut self, requests: Arc<RequestSeries>) {
         self.requests = requests;
     }
 

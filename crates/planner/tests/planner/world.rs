@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_planner::{Dirty, Observations, Plan, RequestHistory, Scope, plan, problems, round};
+use swarm_planner::{Dirty, Observations, Plan, RequestSeries, Scope, plan, problems, round};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::fault::NodeFault;
 use swarm_types::object::node::{NodeDescription, NodeState};
@@ -36,7 +36,7 @@ pub(crate) struct World {
     pub(crate) now: ClusterTime,
     /// How far `now` is ahead of the wall clock.
     pub(crate) clock_ahead: Duration,
-    pub(crate) requests: Arc<RequestHistory>,
+    pub(crate) requests: Arc<RequestSeries>,
     ids: IdSource,
     planner_ids: IdSource,
 }

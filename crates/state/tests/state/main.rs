@@ -4,9 +4,9 @@
 #![expect(clippy::disallowed_methods, reason = "tests make ids, apply does not")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed test panics")]
 
+mod changelog;
 mod expectations;
 mod golden;
-mod history;
 mod hostnames;
 mod kit;
 mod laws;

@@ -40,7 +40,7 @@ pub(crate) struct History {
 pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let since = args.since.map_or(Timestamp::default(), |since| since.at(Timestamp::now()));
     if let Some(stack) = &args.stack {
-        let changes = client.stack_history(stack, since, args.read.consistency()).await?;
+        let changes = client.stack_changelog(stack, since, args.read.consistency()).await?;
         let changes = args.read.unwrap(changes, out);
         if changes.is_empty() {
             out.warn(format_args!("No change of stack {stack} is in the history"));
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
     if changes.is_empty()
         && let Some(name) = name
     {
-        let of_stack = client.history(&name, args.read.consistency()).await?;
+        let of_stack = client.changelog(&name, args.read.consistency()).await?;
         if of_stack.value.is_empty() {
             out.warn(format_args!("No change of {name} is in the history"));
         } else {

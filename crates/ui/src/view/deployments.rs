@@ -8,7 +8,7 @@ use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutSt
 
 use super::layout::Page;
 use super::parts::{self, Tone, badge, card, empty, fact, message, service_link, time};
-use super::{Scene, history, stacks};
+use super::{Scene, changelog, stacks};
 use crate::actions::{self, Target};
 use crate::address::{Address, Source};
 
@@ -47,7 +47,7 @@ pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page
     let failed_task = deployment.failures.iter().find_map(|it| it.task);
     let failures = failures(deployment);
     let differences = html! {
-        @for change in &cluster.changes { div.body { (history::objects(change, None)) } }
+        @for change in &cluster.changes { div.body { (changelog::objects(change, None)) } }
         @if cluster.changes.is_empty() {
             (empty("No differences", html! { "It changed no spec, or the history no longer has it." }))
         }

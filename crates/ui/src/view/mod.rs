@@ -3,12 +3,12 @@
 //! A page is a pure function of a [`Scene`]. It judges nothing: the managers list the problems, and
 //! the API has removed what the user may not see. `maud` escapes every value.
 
+mod changelog;
 pub(crate) mod chart;
 mod deployments;
 mod events;
 mod failures;
 mod forecast;
-mod history;
 mod jobs;
 mod layout;
 mod nodes;
@@ -76,7 +76,7 @@ async fn read(
     address: &Address,
     visitor: &Visitor,
 ) -> Result<(Cluster, Option<Feed>), ClientError> {
-    // The overview does not wait for the history. Its stream brings the events.
+    // The overview does not wait for the changelog. Its stream brings the events.
     let feed = match address {
         Address::Events => Some(Feed::open(&visitor.client).await?.0),
         _ => None,

@@ -14,7 +14,7 @@ use swarm_types::{Role, Service, Task};
 
 use super::layout::Page;
 use super::parts::{self, Tone, badge, card, fact, image, message, time};
-use super::{Scene, failures, history, jobs, problems, routes, stacks, tasks, volumes};
+use super::{Scene, changelog, failures, jobs, problems, routes, stacks, tasks, volumes};
 use crate::actions::{self, Target};
 use crate::address::{Address, Source};
 use crate::cluster::{Cluster, name, name_in_stack, stack};
@@ -106,7 +106,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (settings(service, container, scene.visitor.rights.role))
         }
         @if !cluster.changes.is_empty() {
-            (card("history", "History", history::list(&cluster.changes, name)))
+            (card("history", "History", changelog::list(&cluster.changes, name)))
         }
     };
     Some(frame(scene, row, body))

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use swarm_proto::records::decode_object;
 use swarm_proto::v1;
-use swarm_state::{Event, HistoryEntry, Snapshot};
+use swarm_state::{ChangelogEntry, Event, Snapshot};
 use swarm_types::object::node::NodeState;
 use swarm_types::{Object, Timestamp};
 use v1::object_event::Action;
@@ -20,9 +20,10 @@ pub(super) fn events(
     since: Timestamp,
     kinds: &BTreeSet<i32>,
 ) -> Vec<v1::WatchResponse> {
-    let history = snapshot.history();
+    let changelog = snapshot.changelog();
     // The newest comes first.
-    let changes = history.iter().rev().filter_map(|entry| Some((entry.change.at, change(entry)?)));
+    let changes =
+        changelog.iter().rev().filter_map(|entry| Some((entry.change.at, change(entry)?)));
     let tasks = snapshot.tasks().map(|task| Object::Task(task.clone()));
     let tasks = tasks.filter_map(|task| {
         let Object::Task(it) = &task else { return None };
@@ -61,7 +62,7 @@ fn update(
 }
 
 /// `None` for an object that this version cannot read.
-fn change(entry: &HistoryEntry<'_>) -> Option<v1::ObjectEvent> {
+fn change(entry: &ChangelogEntry<'_>) -> Option<v1::ObjectEvent> {
     let object = |bytes: &[u8]| (!bytes.is_empty()).then(|| decode_object(bytes)).transpose().ok();
     let event = match (object(&entry.change.before)?, object(&entry.after)?) {
         (Some(old), Some(new)) => Event::Updated { new: recorded(&old, new), old },

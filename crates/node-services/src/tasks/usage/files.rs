@@ -1,5 +1,5 @@
-//! Files that preserve the usage history across restarts. Each file names its node, so a host that joins
-//! another cluster does not show its old history.
+//! Files that preserve the usage series across restarts. Each file names its node, so a host that joins
+//! another cluster does not show its old usage.
 
 use std::path::Path;
 use std::{fs, io};
@@ -7,19 +7,19 @@ use std::{fs, io};
 use swarm_disk::{AtomicWrite, Durability};
 use swarm_types::NodeId;
 
-use super::history::{History, Key, Point, Series};
+use super::series::{Key, Point, Recording, Series};
 
 const HOUR: &str = "hour.json";
 const WEEK: &str = "week.json";
 
 /// A missing or damaged file counts as empty.
-pub(super) fn load(dir: &Path, node: NodeId) -> History {
+pub(super) fn load(dir: &Path, node: NodeId) -> Recording {
     let read = |name| -> Option<Series> {
         let (owner, series): (String, Vec<(Key, Vec<Point>)>) =
             serde_json::from_slice(&fs::read(dir.join(name)).ok()?).ok()?;
         (owner == node.as_str()).then(|| series.into_iter().collect())
     };
-    History::resume(read(HOUR).unwrap_or_default(), read(WEEK).unwrap_or_default())
+    Recording::resume(read(HOUR).unwrap_or_default(), read(WEEK).unwrap_or_default())
 }
 
 /// Replaces the file of the hour, and that of the week if it is given.

@@ -3,13 +3,13 @@
 //! Tasks can pass their health checks while every visitor gets 500, and only the proxy sees that. Every
 //! manager counts in memory, so traffic causes no Raft write and a new leader already has the counts.
 //!
-//! [`RequestHistory`] has their counts. It is an input beside the snapshot, and is not replicated.
+//! [`RequestSeries`] has their counts. It is an input beside the snapshot, and is not replicated.
 //! [`error_rate`] compares the counts of a release with its limit.
 
 pub(crate) mod error_rate;
-mod history;
+mod series;
 
-pub use history::RequestHistory;
+pub use series::RequestSeries;
 use swarm_types::proxy::{METRICS_ADDRESS, OUTCOME_HEADER, OUTCOME_LABEL, PATH_HEADER};
 use swarm_types::route::requests::LATENCY_BOUNDS_MS;
 

@@ -1,6 +1,6 @@
 //! All paths by which a spec enters the state have the same checks.
 
-use swarm_planner::{REVISION_HISTORY_LIMIT, authorize_write};
+use swarm_planner::{REVISION_LIMIT, authorize_write};
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
@@ -332,7 +332,7 @@ fn deployer_expires_a_revision_with_the_old_secret_of_an_admin() {
     let mut rig = as_deployer(rig);
     let before = rig.world.view().secrets().count();
 
-    for version in 0..=REVISION_HISTORY_LIMIT {
+    for version in 0..=REVISION_LIMIT {
         rig.deploy(&stack([service("s_web", &format!("web:{version}"))]));
     }
 

@@ -1,6 +1,6 @@
 //! What a deploy writes, and what it refuses.
 
-use swarm_planner::{REVISION_HISTORY_LIMIT, upload_payload};
+use swarm_planner::{REVISION_LIMIT, upload_payload};
 use swarm_types::object::deployment::DeployAction::{self, Await, Create, Keep, Update};
 use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack, Superseded};
 use swarm_types::spec::service::{Dependency, PortConfig, ServiceMode};
@@ -158,7 +158,7 @@ fn retained_deployments_hold_their_secrets_until_they_expire_or_the_stack_is_rem
     let release = |number: usize| with_secret(stack([service("a", "a:1")]), &number.to_string());
     rig.deploy(&release(0));
     let first = rig.world.view().secret_by_name("key").unwrap().id;
-    for number in 1..REVISION_HISTORY_LIMIT {
+    for number in 1..REVISION_LIMIT {
         rig.deploy(&release(number));
     }
     let refusal = rig.world.try_change(Change::RemoveSecret(first)).unwrap_err();
@@ -167,7 +167,7 @@ fn retained_deployments_hold_their_secrets_until_they_expire_or_the_stack_is_rem
     (20..22).for_each(|number| _ = rig.deploy(&release(number)));
 
     let view = rig.world.view();
-    assert_eq!((view.deployments().count(), view.secret(&first)), (REVISION_HISTORY_LIMIT, None));
+    assert_eq!((view.deployments().count(), view.secret(&first)), (REVISION_LIMIT, None));
     rig.world.change(Change::RemoveService(rig.service("a").id));
     view.secrets().for_each(|secret| rig.world.change(Change::RemoveSecret(secret.id)));
     assert_eq!(rig.world.view().deployments().count(), 0);

@@ -1,6 +1,6 @@
 //! What a rollback needs is not removed, for each kind of object.
 
-use swarm_planner::{REVISION_HISTORY_LIMIT, release_volume};
+use swarm_planner::{REVISION_LIMIT, release_volume};
 use swarm_state::Removal;
 use swarm_types::ObjectId;
 use swarm_types::archive::{self, Entry};
@@ -84,11 +84,11 @@ fn archive_goes_after_its_last_revision_and_another_secret_stays() {
         first.secrets[0].templating = Some(Driver { name: driver.into(), ..Driver::default() });
         rig.deploy(&first);
 
-        let counts = Vec::from_iter((0..=REVISION_HISTORY_LIMIT + 1).map(|version| {
+        let counts = Vec::from_iter((0..=REVISION_LIMIT + 1).map(|version| {
             rig.deploy(&stack([service("web", &format!("web:{version}"))]));
             rig.world.view().secrets().count()
         }));
 
-        assert_eq!((counts[REVISION_HISTORY_LIMIT - 2], counts.last()), (1, Some(&remaining)));
+        assert_eq!((counts[REVISION_LIMIT - 2], counts.last()), (1, Some(&remaining)));
     }
 }

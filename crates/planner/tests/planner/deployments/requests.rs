@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use swarm_planner::{Dirty, RequestHistory, RollbackTarget, Scope};
+use swarm_planner::{Dirty, RequestSeries, RollbackTarget, Scope};
 use swarm_types::object::deployment::{DeploymentState, RolloutState};
 use swarm_types::route::requests::{MAX_ERROR_RATE_LABEL, RequestCounts, Tally};
 use swarm_types::route::{LABEL, PORT_LABEL};
@@ -193,7 +193,7 @@ fn restarted_leader_keeps_the_baseline_and_watches_again() {
             if second == 0 {
                 rig.pass(25);
                 rig.world.pass(60 * SECOND);
-                rig.world.requests = Arc::new(RequestHistory::new(rig.world.now));
+                rig.world.requests = Arc::new(RequestSeries::new(rig.world.now));
                 rig.world.dirty = Dirty::default();
                 rig.world.dirty.mark(Scope::All);
                 rig.pass(3);

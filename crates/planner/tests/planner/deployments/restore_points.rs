@@ -1,6 +1,6 @@
 //! Releases of a stack whose database has history.
 
-use swarm_planner::{JobReport, REVISION_HISTORY_LIMIT, image_needs, report_job};
+use swarm_planner::{JobReport, REVISION_LIMIT, image_needs, report_job};
 use swarm_types::advice::Loss;
 use swarm_types::fault::{JobFault, OperationWarning};
 use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
@@ -236,9 +236,9 @@ fn history_keeps_failed_and_old_revisions_from_a_flood_until_its_period_ends() {
     release(&mut rig, &web("web:3"));
 
     assert_eq!([is_kept(&rig, "web:1"), is_kept(&rig, "crash:2")], [[true; 2]; 2]);
-    assert_eq!(rig.world.view().deployments().count(), 100 + REVISION_HISTORY_LIMIT);
+    assert_eq!(rig.world.view().deployments().count(), 100 + REVISION_LIMIT);
     rig.world.pass(25 * 3600 * SECOND);
     release(&mut rig, &web("web:4"));
     assert_eq!(is_kept(&rig, "crash:2"), [false; 2]);
-    assert_eq!(rig.world.view().deployments().count(), REVISION_HISTORY_LIMIT);
+    assert_eq!(rig.world.view().deployments().count(), REVISION_LIMIT);
 }

@@ -1,4 +1,4 @@
-//! Chooses the entries that a full history merges or drops, so that a deployer's flood displaces no others.
+//! Chooses the entries that a full changelog merges or drops, so that a deployer's flood displaces no others.
 //!
 //! While deployers use more than half of the memory, the deployer with the most bytes has its rapid changes of
 //! an object merged into one entry. If that frees too little, it loses its oldest entries.
@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use swarm_types::{ObjectId, PastChange};
 
-use super::{ENTRY, HISTORY_MEMORY, memory};
+use super::{CHANGELOG_MEMORY, ENTRY, memory};
 
-/// Bytes that are freed at a time, because the choice reads the whole history.
+/// Bytes that are freed at a time, because the choice reads the whole changelog.
 const STEP: usize = 1 << 20;
 /// Merging must free this many bytes, or each new entry would start another choice.
 const MIN_MERGED: usize = STEP / 16;
@@ -88,7 +88,7 @@ fn largest_share(changes: &[Arc<PastChange>]) -> Option<(&str, usize)> {
             *shares.entry(name).or_default() += memory(change);
         }
     }
-    if shares.values().sum::<usize>() <= HISTORY_MEMORY / 2 {
+    if shares.values().sum::<usize>() <= CHANGELOG_MEMORY / 2 {
         return None;
     }
     shares.into_iter().max_by_key(|(_, bytes)| *bytes)

@@ -24,7 +24,7 @@ const MIN_FAILING: u64 = 10;
 
 /// The counts that the proxies have reported to a manager. They are timestamped on arrival.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RequestHistory {
+pub struct RequestSeries {
     /// When the manager began to collect.
     pub(crate) started_at: ClusterTime,
     /// By service and address.
@@ -38,8 +38,8 @@ struct Series {
     samples: VecDeque<(ClusterTime, RequestCounts)>,
 }
 
-impl RequestHistory {
-    /// An empty history that is complete from that time on.
+impl RequestSeries {
+    /// An empty series that is complete from that time on.
     #[must_use]
     pub const fn new(started_at: ClusterTime) -> Self {
         Self { started_at, routes: BTreeMap::new() }
@@ -66,7 +66,7 @@ impl RequestHistory {
         });
     }
 
-    /// All requests of a route since the history began.
+    /// All requests of a route since the series began.
     #[must_use]
     pub fn total(&self, route: &(ServiceId, String)) -> RequestCounts {
         self.routes.get(route).map(|it| it.total).unwrap_or_default()
@@ -203,14 +203,14 @@ mod tests {
     #[test]
     fn quiet_route_keeps_its_samples_for_a_long_watch() {
         let route = (ServiceId::MIN, String::new());
-        let mut history = RequestHistory::default();
+        let mut series = RequestSeries::default();
         for minute in 0..30 {
-            history.record(route.clone(), &RequestCounts::default(), at(60 * minute));
+            series.record(route.clone(), &RequestCounts::default(), at(60 * minute));
         }
 
-        history.expire(at(1800), |_, _| true);
+        series.expire(at(1800), |_, _| true);
 
-        assert_eq!(history.routes[&route].samples.len(), 30);
+        assert_eq!(series.routes[&route].samples.len(), 30);
     }
 
     #[test]
@@ -225,18 +225,18 @@ mod tests {
             ("a quiet site", &[(150, 500, 0), (200, 5, 5), (300, 5, 5)], true),
             ("long ago", &[(50, 247, 247)], false),
         ] {
-            let mut history = RequestHistory::default();
+            let mut series = RequestSeries::default();
             for &(second, requests, errors) in samples {
                 let counts =
                     RequestCounts { tally: Tally { requests, errors }, ..Default::default() };
-                history.record(route.clone(), &counts, at(second));
+                series.record(route.clone(), &counts, at(second));
             }
 
-            history.expire(at(400), |_, _| true);
+            series.expire(at(400), |_, _| true);
 
-            assert_eq!(history.failing(&route, at(0), at(400)).is_some(), expected, "{case}");
-            history.expire(at(800), |_, _| false);
-            assert_eq!(history, RequestHistory::default(), "{case}");
+            assert_eq!(series.failing(&route, at(0), at(400)).is_some(), expected, "{case}");
+            series.expire(at(800), |_, _| false);
+            assert_eq!(series, RequestSeries::default(), "{case}");
         }
     }
 }

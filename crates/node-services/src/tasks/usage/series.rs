@@ -47,7 +47,7 @@ pub(super) struct Counts {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct Recording {
     pub(super) hour: Series,
     /// The mean of the CPU and the peak of the memory.
     pub(super) week: Series,
@@ -57,13 +57,13 @@ pub(super) struct History {
     measured: Duration,
 }
 
-impl History {
+impl Recording {
     /// Continues stored series. `week` may lack the last step of `hour`.
     pub(super) fn resume(hour: Series, week: Series) -> Self {
-        let mut history = Self { hour, week, ..Self::default() };
-        let last = history.hour.values().filter_map(|it| it.last()).map(|it| it.0).max();
-        history.summarize(last.unwrap_or_default() / STEP);
-        history
+        let mut recording = Self { hour, week, ..Self::default() };
+        let last = recording.hour.values().filter_map(|it| it.last()).map(|it| it.0).max();
+        recording.summarize(last.unwrap_or_default() / STEP);
+        recording
     }
 
     /// Adds a measurement, and drops old points. Returns true if it is the first in its step.
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     /// Each task uses half a CPU and 1 MiB.
-    fn run(history: &mut History, tasks: &[&str], periods: std::ops::Range<u32>) {
+    fn run(recording: &mut Recording, tasks: &[&str], periods: std::ops::Range<u32>) {
         for period in periods {
             let counts = tasks.iter().map(|task| Counts {
                 key: Key::Task((*task).to_owned()),
@@ -159,33 +159,33 @@ mod tests {
                 cpu_ns: u64::from(period) * 15_000_000_000,
                 memory_bytes: 1 << 20,
             });
-            history.add(counts.collect(), PERIOD * period);
+            recording.add(counts.collect(), PERIOD * period);
         }
     }
 
     #[test]
     fn week_has_mean_cpu_and_peak_memory_of_ended_tasks() {
-        let mut history = History::default();
+        let mut recording = Recording::default();
 
-        run(&mut history, &["a", "b"], 599..630);
-        run(&mut history, &["b"], 630..840);
+        run(&mut recording, &["a", "b"], 599..630);
+        run(&mut recording, &["b"], 630..840);
 
-        let hour = &history.hour[&Key::Tasks];
+        let hour = &recording.hour[&Key::Tasks];
         assert_eq!((hour.len(), hour[0]), (120, (720, 500, 1024)));
-        assert_eq!(history.week[&Key::Tasks][..2], [(10, 750, 2048), (11, 500, 1024)]);
-        history.add(Vec::new(), PERIOD * STEP * (12 + WEEK));
-        assert_eq!(history.week[&Key::Tasks], [(13, 500, 1024)]);
-        assert!(history.hour.is_empty());
+        assert_eq!(recording.week[&Key::Tasks][..2], [(10, 750, 2048), (11, 500, 1024)]);
+        recording.add(Vec::new(), PERIOD * STEP * (12 + WEEK));
+        assert_eq!(recording.week[&Key::Tasks], [(13, 500, 1024)]);
+        assert!(recording.hour.is_empty());
     }
 
     #[test]
     fn restart_completes_the_week_from_the_hour() {
-        let mut history = History::default();
-        run(&mut history, &["a"], 599..661);
-        let stored_week = history.week.clone();
-        run(&mut history, &["a", "b"], 661..700);
+        let mut recording = Recording::default();
+        run(&mut recording, &["a"], 599..661);
+        let stored_week = recording.week.clone();
+        run(&mut recording, &["a", "b"], 661..700);
 
-        assert_ne!(stored_week, history.week);
-        assert_eq!(History::resume(history.hour, stored_week).week, history.week);
+        assert_ne!(stored_week, recording.week);
+        assert_eq!(Recording::resume(recording.hour, stored_week).week, recording.week);
     }
 }

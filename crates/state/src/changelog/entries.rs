@@ -1,4 +1,4 @@
-//! Reads the history: each change with the object before and after it.
+//! Reads the changelog: each change with the object before and after it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::index::{Stored, Tables};
 /// A past change with both objects as [`swarm_proto::records::decode_object`] reads them; empty where there
 /// was none.
 #[derive(Clone, Debug)]
-pub struct HistoryEntry<'a> {
+pub struct ChangelogEntry<'a> {
     /// The change, with the object before it.
     pub change: &'a PastChange,
     /// The object after it.
@@ -22,16 +22,16 @@ pub struct HistoryEntry<'a> {
 }
 
 /// All past changes, the newest first.
-pub(crate) fn entries(tables: &Tables) -> Vec<HistoryEntry<'_>> {
+pub(crate) fn entries(tables: &Tables) -> Vec<ChangelogEntry<'_>> {
     let mut later = BTreeMap::<ObjectId, &[u8]>::new();
-    let changes: Vec<&Arc<PastChange>> = tables.history.iter().collect();
+    let changes: Vec<&Arc<PastChange>> = tables.changelog.iter().collect();
     let mut entries = Vec::with_capacity(changes.len());
     for change in changes.into_iter().rev() {
         let after = match later.insert(change.object, &change.before) {
             Some(after) => Cow::Borrowed(after),
             None => Cow::Owned(present(tables, change.object).unwrap_or_default()),
         };
-        entries.push(HistoryEntry { change, after });
+        entries.push(ChangelogEntry { change, after });
     }
     entries
 }

@@ -1,19 +1,19 @@
-//! The history of the cluster, for users.
+//! The changelog of the cluster, for users.
 
 use swarm_proto::records::decode_object;
 use swarm_proto::v1;
-use swarm_state::HistoryEntry;
+use swarm_state::ChangelogEntry;
 use tonic::Status;
 
 use super::Control;
 
 impl Control {
-    pub(super) async fn history(
+    pub(super) async fn changelog(
         &self,
         request: v1::ListHistoryRequest,
     ) -> Result<v1::ListHistoryResponse, Status> {
         let view = self.view(request.stale).await?;
-        let mut entries = view.snapshot.history();
+        let mut entries = view.snapshot.changelog();
         if !request.stack.is_empty() || !request.object.is_empty() {
             entries.retain(|entry| is_wanted(entry, &request));
         }
@@ -29,7 +29,7 @@ impl Control {
     }
 }
 
-fn is_wanted(entry: &HistoryEntry<'_>, request: &v1::ListHistoryRequest) -> bool {
+fn is_wanted(entry: &ChangelogEntry<'_>, request: &v1::ListHistoryRequest) -> bool {
     let newest = if entry.after.is_empty() { &entry.change.before[..] } else { &entry.after };
     let Ok(object) = decode_object(newest) else { return false };
     let has_id = object.id().as_str().starts_with(&request.object);

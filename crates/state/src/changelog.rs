@@ -1,4 +1,4 @@
-//! The history: past changes of specs, with their callers and the specs before. A node that goes down
+//! The changelog: past changes of specs, with their callers and the specs before. A node that goes down
 //! or returns is recorded too, with its state instead of a spec, and so is a service that stops or starts.
 //!
 //! An entry holds only the object before the change. The object after it is the one before the next
@@ -32,19 +32,19 @@ use crate::map::Map;
 pub(crate) const FIRST_LEVEL: u32 = 2;
 
 /// How long a change is kept, on the state's clock.
-pub const HISTORY_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const CHANGELOG_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Number of recent changes that are kept regardless of age, because a clock jump could expire all of them at
 /// once.
-pub const HISTORY_MIN_ENTRIES: usize = 1000;
+pub const CHANGELOG_MIN_ENTRIES: usize = 1000;
 /// Limit for the memory of all entries, in bytes. A deployer that fills it has its own entries merged or
 /// dropped first.
-pub const HISTORY_MEMORY: usize = 16 << 20;
+pub const CHANGELOG_MEMORY: usize = 16 << 20;
 /// Memory of an entry beside its texts and its object.
 const ENTRY: usize = 256;
 
 /// The past changes.
 #[derive(Clone, Default)]
-pub(crate) struct History {
+pub(crate) struct Changelog {
     /// Oldest first, keyed by sequence number.
     changes: Map<u64, Arc<PastChange>>,
     next: u64,
@@ -52,7 +52,7 @@ pub(crate) struct History {
     sum: Sum,
 }
 
-impl History {
+impl Changelog {
     pub(crate) const fn sum(&self) -> Sum {
         self.sum
     }
@@ -109,16 +109,16 @@ impl History {
 
     fn forget(&mut self, now: Timestamp) {
         self.expire(now);
-        while self.memory > HISTORY_MEMORY {
+        while self.memory > CHANGELOG_MEMORY {
             self.make_room();
         }
     }
 
     fn expire(&mut self, now: Timestamp) {
-        while self.changes.len() > HISTORY_MIN_ENTRIES {
+        while self.changes.len() > CHANGELOG_MIN_ENTRIES {
             let oldest = self.changes.into_iter().next().map(|(key, change)| (*key, change.at));
             let Some((key, since)) = oldest else { return };
-            if now.since(since) < HISTORY_AGE {
+            if now.since(since) < CHANGELOG_AGE {
                 return;
             }
             if let Some(gone) = self.changes.remove(&key) {
@@ -183,7 +183,7 @@ fn memory(change: &PastChange) -> usize {
     ENTRY + caller.len() + command.len() + change.before.len()
 }
 
-/// Whether the history has to record the change.
+/// Whether the changelog has to record the change.
 fn is_recorded(before: Option<&Object>, after: Option<&Object>) -> bool {
     match (before, after) {
         (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => old.spec != new.spec,
@@ -217,7 +217,7 @@ fn is_recorded(before: Option<&Object>, after: Option<&Object>) -> bool {
     }
 }
 
-/// The object as the history keeps it: its spec without the data of secrets and configs, and without
+/// The object as the changelog keeps it: its spec without the data of secrets and configs, and without
 /// keys and credentials. `None` for kinds that are not recorded.
 fn encoded(object: &Object) -> Option<Vec<u8>> {
     let object = match object {

@@ -1,7 +1,7 @@
-//! The history names callers and specs before and after, holds no data of secrets, and is bounded.
+//! The changelog names callers and specs before and after, holds no data of secrets, and is bounded.
 
 use swarm_proto::records::decode_object;
-use swarm_state::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES};
+use swarm_state::{CHANGELOG_AGE, CHANGELOG_MEMORY, CHANGELOG_MIN_ENTRIES};
 use swarm_types::fault::NodeFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::NodeRole;
@@ -30,8 +30,8 @@ fn summarize(world: &World) -> Vec<(String, Option<u64>, Option<u64>)> {
         _ => None,
     };
     let view = world.view();
-    let entries = view.history().into_iter();
-    let entry = |it: swarm_state::HistoryEntry<'_>| {
+    let entries = view.changelog().into_iter();
+    let entry = |it: swarm_state::ChangelogEntry<'_>| {
         (it.change.origin.caller.clone(), replicas(&it.change.before), replicas(&it.after))
     };
     entries.map(entry).collect()
@@ -80,7 +80,7 @@ fn a_node_that_goes_down_and_returns_is_recorded() {
         _ => None,
     };
     let states =
-        view.history().into_iter().map(|it| (is_down(&it.change.before), is_down(&it.after)));
+        view.changelog().into_iter().map(|it| (is_down(&it.change.before), is_down(&it.after)));
     let expected = [(Some(true), Some(false)), (Some(false), Some(true)), (None, Some(false))];
     assert_eq!(states.collect::<Vec<_>>(), expected);
 }
@@ -112,9 +112,9 @@ fn no_data_of_a_secret_is_in_the_history() {
     world.must(Change::RemoveSecret(key));
 
     let view = world.view();
-    let history = view.history();
-    assert_eq!(history.len(), 3);
-    for entry in history {
+    let changelog = view.changelog();
+    assert_eq!(changelog.len(), 3);
+    for entry in changelog {
         for bytes in [&entry.change.before[..], &entry.after] {
             assert!(!bytes.windows(6).any(|part| part == b"hidden"), "{entry:?}");
         }
@@ -128,16 +128,16 @@ fn old_changes_are_dropped_but_the_newest_stay_at_any_age() {
     for replicas in 0..1500 {
         world.must(Change::UpdateService(id, Box::new(scaled("web", replicas))));
     }
-    assert_eq!(world.view().history().len(), 1501);
+    assert_eq!(world.view().changelog().len(), 1501);
 
-    world.at += i64::try_from(HISTORY_AGE.as_nanos()).unwrap();
+    world.at += i64::try_from(CHANGELOG_AGE.as_nanos()).unwrap();
     world.must(Change::RemoveService(id));
 
-    assert_eq!(world.view().history().len(), HISTORY_MIN_ENTRIES);
+    assert_eq!(world.view().changelog().len(), CHANGELOG_MIN_ENTRIES);
 }
 
 #[test]
-fn the_history_has_a_limit_in_bytes() {
+fn the_changelog_has_a_limit_in_bytes() {
     let mut world = World::new();
     let id = world.service("web");
     let long = |letter: &str| {
@@ -150,8 +150,8 @@ fn the_history_has_a_limit_in_bytes() {
     }
 
     let view = world.view();
-    let bytes: usize = view.history().iter().map(|it| it.change.before.len()).sum();
-    assert!((HISTORY_MEMORY - (2 << 20)..=HISTORY_MEMORY).contains(&bytes), "{bytes}");
+    let bytes: usize = view.changelog().iter().map(|it| it.change.before.len()).sum();
+    assert!((CHANGELOG_MEMORY - (2 << 20)..=CHANGELOG_MEMORY).contains(&bytes), "{bytes}");
 }
 
 fn from_deployer(caller: &str) -> Change {
@@ -159,7 +159,7 @@ fn from_deployer(caller: &str) -> Change {
     Change::Origin(Box::new(origin))
 }
 
-/// Writes more large specs than the history can hold. `origin` gets the number of each update.
+/// Writes more large specs than the changelog can hold. `origin` gets the number of each update.
 fn flood(world: &mut World, id: ServiceId, origin: impl Fn(u64) -> Change) {
     for replicas in 0..20 {
         let mut spec = scaled("flood", replicas);
@@ -186,10 +186,10 @@ fn flood_of_a_deployer_or_of_rollbacks_keeps_the_changes_of_others() {
         assert!(after.ends_with(&before), "{after:?}");
         let view = world.view();
         let of_flood =
-            view.history().into_iter().filter(|it| it.change.object == ObjectId::Service(id));
+            view.changelog().into_iter().filter(|it| it.change.object == ObjectId::Service(id));
         // The creation and 20 updates.
         assert_eq!(of_flood.map(|it| it.change.merged + 1).sum::<u64>(), 21);
-        for entry in view.history() {
+        for entry in view.changelog() {
             let change = entry.change;
             assert_eq!(view.origin(change.index, change.object), Some(&change.origin));
         }
@@ -235,7 +235,7 @@ fn a_level_without_a_history_has_none() {
 
     world.service("web");
 
-    assert!(world.view().history().is_empty());
+    assert!(world.view().changelog().is_empty());
 }
 
 #[test]

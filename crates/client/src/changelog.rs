@@ -1,4 +1,4 @@
-//! The history of the cluster: who changed which spec, and both specs.
+//! The changelog of the cluster: who changed which spec, and both specs.
 
 use futures::future::BoxFuture;
 use swarm_proto::records::decode_object;
@@ -11,7 +11,7 @@ use crate::{Answer, Client, ClientError, Consistency};
 
 /// A past change of a spec. The objects have no data of secrets and configs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HistoryEntry {
+pub struct ChangelogEntry {
     /// When, from where, and which object.
     pub change: PastChange,
     /// The object before; `None` if the change created it.
@@ -27,21 +27,21 @@ impl Client {
     /// # Errors
     ///
     /// [`ClientError::Refused`] without a leader, unless a stale answer will do.
-    pub fn history<'a>(
+    pub fn changelog<'a>(
         &'a self,
         stack: &'a str,
         consistency: Consistency,
-    ) -> BoxFuture<'a, Result<Answer<Vec<HistoryEntry>>, ClientError>> {
-        self.history_of(stack, "", consistency)
+    ) -> BoxFuture<'a, Result<Answer<Vec<ChangelogEntry>>, ClientError>> {
+        self.changelog_of(stack, "", consistency)
     }
 
-    /// As [`Self::history`], but only of objects with the name `object`, or whose id begins with it.
-    pub(crate) fn history_of<'a>(
+    /// As [`Self::changelog`], but only of objects with the name `object`, or whose id begins with it.
+    pub(crate) fn changelog_of<'a>(
         &'a self,
         stack: &'a str,
         object: &'a str,
         consistency: Consistency,
-    ) -> BoxFuture<'a, Result<Answer<Vec<HistoryEntry>>, ClientError>> {
+    ) -> BoxFuture<'a, Result<Answer<Vec<ChangelogEntry>>, ClientError>> {
         Box::pin(async move {
             let stale = consistency == Consistency::Stale;
             let request = v1::ListHistoryRequest {
@@ -57,8 +57,8 @@ impl Client {
     }
 }
 
-fn read(entry: v1::HistoryEntry) -> Result<HistoryEntry, DecodeError> {
+fn read(entry: v1::HistoryEntry) -> Result<ChangelogEntry, DecodeError> {
     let object = |bytes: &[u8]| (!bytes.is_empty()).then(|| decode_object(bytes)).transpose();
     let change: PastChange = field::part(entry.change, "change")?;
-    Ok(HistoryEntry { before: object(&change.before)?, after: object(&entry.after)?, change })
+    Ok(ChangelogEntry { before: object(&change.before)?, after: object(&entry.after)?, change })
 }

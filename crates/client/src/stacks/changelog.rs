@@ -6,7 +6,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Node, Object, Origin, Timestamp};
 
-use crate::{Answer, Client, ClientError, Consistency, HistoryEntry};
+use crate::{Answer, ChangelogEntry, Client, ClientError, Consistency};
 
 /// Shortest start of an id that names an object.
 const SHORT_ID: usize = 12;
@@ -24,7 +24,7 @@ pub struct StackChange {
     pub origin: Origin,
     /// Each object once, the oldest change first.
     pub specs: Vec<SpecChange>,
-    /// Number of the caller's earlier changes that a full history has merged into these.
+    /// Number of the caller's earlier changes that a full changelog has merged into these.
     pub merged: u64,
 }
 
@@ -42,15 +42,16 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`Self::history`].
-    pub fn stack_history<'a>(
+    /// As [`Self::changelog`].
+    pub fn stack_changelog<'a>(
         &'a self,
         stack: &'a str,
         since: Timestamp,
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Answer<Vec<StackChange>>, ClientError>> {
         Box::pin(async move {
-            let Answer { mut value, applied_index, age } = self.history(stack, consistency).await?;
+            let Answer { mut value, applied_index, age } =
+                self.changelog(stack, consistency).await?;
             value.retain(|entry| entry.change.at >= since);
             Ok(Answer { value: grouped(value), applied_index, age })
         })
@@ -61,14 +62,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`Self::history`].
+    /// As [`Self::changelog`].
     pub fn deployed_changes<'a>(
         &'a self,
         deployment: &'a DeploymentView,
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Vec<StackChange>, ClientError>> {
         Box::pin(async move {
-            let mut entries = self.history(&deployment.stack, consistency).await?.value;
+            let mut entries = self.changelog(&deployment.stack, consistency).await?.value;
             entries.retain(|entry| entry.change.index == deployment.index);
             Ok(grouped(entries))
         })
@@ -79,7 +80,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`Self::history`].
+    /// As [`Self::changelog`].
     pub fn changes<'a>(
         &'a self,
         name: Option<&'a str>,
@@ -88,8 +89,8 @@ impl Client {
     ) -> BoxFuture<'a, Result<Answer<Vec<StackChange>>, ClientError>> {
         Box::pin(async move {
             let Answer { value, applied_index, age } =
-                self.history_of("", name.unwrap_or_default(), consistency).await?;
-            let is_meant = |entry: &HistoryEntry| {
+                self.changelog_of("", name.unwrap_or_default(), consistency).await?;
+            let is_meant = |entry: &ChangelogEntry| {
                 let object = entry.after.as_ref().or(entry.before.as_ref());
                 let named = |name| object.is_some_and(|it| it.name() == name || has_id(it, name));
                 entry.change.at >= since && name.is_none_or(named)
@@ -187,9 +188,9 @@ fn service(object: Option<&Object>) -> Option<&ServiceSpec> {
 }
 
 /// Groups the changes by command. Input and output are sorted newest first.
-fn grouped(entries: Vec<HistoryEntry>) -> Vec<StackChange> {
+fn grouped(entries: Vec<ChangelogEntry>) -> Vec<StackChange> {
     let mut commands: Vec<StackChange> = Vec::new();
-    for HistoryEntry { change, before, after } in entries {
+    for ChangelogEntry { change, before, after } in entries {
         let is_same = |it: &&mut StackChange| change.is_same_command(&it.origin, it.at);
         let is_object = |it: &SpecChange| it.newest().map(Object::id) == Some(change.object);
         let command = commands.iter_mut().rev().take(MAX_CONCURRENT).find(is_same);
@@ -238,12 +239,12 @@ mod tests {
         origin: &Origin,
         before: Option<Object>,
         after: Option<Object>,
-    ) -> HistoryEntry {
+    ) -> ChangelogEntry {
         let object = after.as_ref().or(before.as_ref()).unwrap().id();
         let at = Timestamp::default().after(Duration::from_secs(at));
         let change =
             PastChange { index: 1, at, origin: origin.clone(), object, before: vec![], merged: 0 };
-        HistoryEntry { change, before, after }
+        ChangelogEntry { change, before, after }
     }
 
     fn origin(caller: &str, command: &str, run: u64) -> Origin {
