@@ -1,5 +1,5 @@
 //! Members: the slots of a service that have volumes of their own, as the servers of a replicated database do.
-//! `docs/reference/members.md` has the rules of their disruption budget.
+//! `docs/reference/volumes.md` has the rules of their disruption budget.
 
 use crate::notice::Notice;
 use crate::signal;
