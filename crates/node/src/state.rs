@@ -2,6 +2,9 @@
 //!
 //! A daemon that was killed at any moment continues from these files. So every change writes them
 //! one by one, and each file that is written leads to another row of the table.
+//!
+//! A joining manager writes `node.toml` before its store joins, because the cluster may count on
+//! that store from the first request on. A worker writes the file last.
 
 use swarm_types::spec::node::NodeRole;
 
