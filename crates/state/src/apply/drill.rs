@@ -19,7 +19,7 @@ impl Txn {
         let former_unmanaged_volumes = Vec::from_iter(names.cloned().collect::<BTreeSet<_>>());
         self.remove::<Cluster>(original.id)?;
         // Otherwise the last change of its settings would read as the removal of the cluster.
-        self.tables.history = self.tables.history.without(ObjectId::Cluster(original.id));
+        self.tables.changelog = self.tables.changelog.without(ObjectId::Cluster(original.id));
         self.create(Cluster { is_drill: true, former_unmanaged_volumes, ..drill })?;
         nodes.iter().try_for_each(|node| self.forget_node(node))?;
         self.forget_user_credentials()?;
