@@ -65,19 +65,15 @@ pub(crate) struct Review {
 
 /// Reviews the new networks and the changed services.
 pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Review, Refusal> {
-    let (conflicts, warnings, changes) = Default::default();
     let unmounted = left_behind::of_changed_services(effect);
+    let by_mounts = unmounted.iter().filter(|left| !left.is_of_image);
     let mut review = Review {
-        conflicts,
-        left_data: unmounted
-            .iter()
-            .filter(|it| !it.is_of_image)
-            .map(|it| it.warning.clone())
-            .collect(),
+        conflicts: Vec::new(),
+        left_data: by_mounts.map(|left| left.warning.clone()).collect(),
         left_behind: Vec::new(),
         hazard: None,
-        warnings,
-        changes,
+        warnings: Notices::default(),
+        changes: Vec::new(),
         after: effect.after.clone(),
     };
     for spec in effect.networks() {
@@ -92,20 +88,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             review.record("service", &new.spec.annotations.name, Err::<Notices, _>(refusal));
         }
         review.service(effect, old, new, policy)?;
-        if effect
-            .before
-            .service(&new.id)
-            .is_some_and(|it| route_auth::opens_routes(&it.spec, &new.spec))
-        {
-            review.warnings.push(Notice::about(&new.spec.annotations.name, |name| format!(
-                "the routes of service {name} admit more clients: they require fewer logins, or \
-                 allow more addresses"
-            )));
-            review.hazard = Some(Conflict {
-                object: format!("service {}", new.spec.annotations.name),
-                message: "a rollback would remove the protection of its routes".to_owned(),
-            });
-        }
+        review.note_opened_routes(effect, new);
         if old.is_some_and(|old| is_scaled_down(old, &new.spec)) {
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
@@ -131,6 +114,23 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
 }
 
 impl Review {
+    fn note_opened_routes(&mut self, effect: &Effect<'_>, new: &Service) {
+        let Some(old) = effect.before.service(&new.id) else { return };
+        if !route_auth::opens_routes(&old.spec, &new.spec) {
+            return;
+        }
+        self.warnings.push(Notice::about(&new.spec.annotations.name, |name| {
+            format!(
+                "the routes of service {name} admit more clients: they require fewer logins, or \
+                 allow more addresses"
+            )
+        }));
+        self.hazard = Some(Conflict {
+            object: format!("service {}", new.spec.annotations.name),
+            message: "a rollback would remove the protection of its routes".to_owned(),
+        });
+    }
+
     fn service(
         &mut self,
         effect: &Effect<'_>,
@@ -299,8 +299,11 @@ pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &Servic
 /// Warns if tasks need the same port on a node, because then only one of them can run there.
 fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
     let starts_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
+    if !starts_first {
+        return Vec::new();
+    }
     let is_fixed = |port: &&PortConfig| port.mode == PublishMode::Host && port.published != 0;
-    let port = spec.endpoint.ports.iter().find(is_fixed).filter(|_| starts_first);
+    let port = spec.endpoint.ports.iter().find(is_fixed);
     let warning = port.map(|port| {
         format!(
             "port {}/{} can have one task per node: where no other node takes the new task, the old one \

@@ -43,6 +43,7 @@ impl<'s> PathChange<'s> {
     ) -> Option<Self> {
         let image = known_image(view, new.id, &new.spec.task)?;
         let old_paths = known_image(view, new.id, &old.task).map_or(&[][..], |it| &it.volumes);
+        // The same image has no new path, even if nothing is known about its old ones.
         if old.image() == new.spec.image() && old_paths.is_empty() {
             return None;
         }
@@ -51,6 +52,7 @@ impl<'s> PathChange<'s> {
         if new_paths.is_empty() {
             return None;
         }
+        // The service already had a mount there, so that path is not new to it.
         let before = mounted(view, new.id, old, slots(old));
         new_paths.retain(|path| !has_target(&before, path));
         let mut data = written(stored(view, new.id, old), old);
@@ -65,10 +67,9 @@ impl<'s> PathChange<'s> {
         if declared.is_empty() {
             return Self::of_unknown_layout(new, image, others, new_paths);
         }
-        let abandoned = declared.into_iter().filter(|it| {
-            !image.volumes.iter().any(|path| is_nested(it, path) && !new_paths.contains(&&**path))
-        });
-        Self::new(new, abandoned.collect(), new_paths)
+        let mut abandoned = declared;
+        abandoned.retain(|mounted| !is_in_use(mounted, image, &new_paths));
+        Self::new(new, abandoned, new_paths)
     }
 
     /// For a service that finds its volumes again after `swarm down`. Its former spec is gone. But under
@@ -80,8 +81,8 @@ impl<'s> PathChange<'s> {
         let now = mounted(view, new.id, spec, slots(spec));
         let mut new_paths = image.unmounted(spec.task.container()?);
         new_paths.retain(|path| !has_target(&now, path));
-        let former_images = |it: &Mounted| {
-            let Data::Volume(name) = &it.data else { return Vec::new() };
+        let former_images = |mounted: &Mounted| {
+            let Data::Volume(name) = &mounted.data else { return Vec::new() };
             let records = view.volume_by_name(name).into_iter().flat_map(|it| &it.images);
             let own = records.filter(|record| record.service == spec.annotations.name);
             Vec::from_iter(own.map(|record| record.image.clone()))
@@ -108,8 +109,7 @@ impl<'s> PathChange<'s> {
         data: Vec<Mounted>,
         new_paths: Vec<&'s str>,
     ) -> Option<Self> {
-        let mut in_use = image.volumes.iter().filter(|path| !new_paths.contains(&path.as_str()));
-        if in_use.any(|path| data.iter().any(|it| is_nested(it, path))) {
+        if data.iter().any(|mounted| is_in_use(mounted, image, &new_paths)) {
             return None;
         }
         Self::new(service, data, new_paths)
@@ -149,6 +149,12 @@ impl<'s> PathChange<'s> {
         );
         LeftData { effects, warning, is_of_image: true }
     }
+}
+
+/// Whether the image has a `VOLUME` at the data, apart from its `new_paths`.
+fn is_in_use(data: &Mounted, image: &ImageMetadata, new_paths: &[&str]) -> bool {
+    let mut kept_paths = image.volumes.iter().filter(|path| !new_paths.contains(&path.as_str()));
+    kept_paths.any(|path| is_nested(data, path))
 }
 
 /// The part of `data` that the spec doesn't mount read-only.

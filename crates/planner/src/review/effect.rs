@@ -75,10 +75,13 @@ impl<'v> Effect<'v> {
 
 pub(crate) fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
     use swarm_types::spec::service::ServiceMode::Replicated;
-    matches!((stored.mode, spec.mode), (Replicated { replicas: old }, Replicated { replicas: new }) if new < old)
-        && {
-            let mut same = ServiceSpec { mode: stored.mode, ..spec.clone() };
-            same.keep_credentials(stored, LoginScope::Repository);
-            same == *stored
-        }
+    let Replicated { replicas: old } = stored.mode else { return false };
+    let Replicated { replicas: new } = spec.mode else { return false };
+    if new >= old {
+        return false;
+    }
+    // Nothing else may change.
+    let mut same = ServiceSpec { mode: stored.mode, ..spec.clone() };
+    same.keep_credentials(stored, LoginScope::Repository);
+    same == *stored
 }

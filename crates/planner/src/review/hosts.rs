@@ -92,11 +92,13 @@ fn is_for_proxy(snapshot: &Snapshot, node: &Node) -> bool {
 
 /// Warns about nodes whose firewall may block published ports.
 pub(super) fn firewalls(snapshot: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
+    if spec.endpoint.ports.is_empty() {
+        return Vec::new();
+    }
     let drops = |node: &Node| {
         node.status.state == NodeState::Ready && node.description.host.drops_forwarded
     };
-    let nodes = names(snapshot, drops).filter(|_| !spec.endpoint.ports.is_empty());
-    let warning = nodes.map(|nodes| {
+    let warning = names(snapshot, drops).map(|nodes| {
         format!(
             "published ports may not answer: the firewall of {nodes} drops the packets of tasks; \
              `swarm node ls` shows the commands that open it"
@@ -109,7 +111,10 @@ pub(super) fn firewalls(snapshot: &Snapshot, spec: &ServiceSpec) -> Vec<String> 
 fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String> {
     let lacks =
         |node: &Node| node.status.state == NodeState::Ready && !node.description.host.encrypts;
-    let nodes = names(snapshot, lacks).filter(|_| should_encrypt(snapshot, spec))?;
+    let nodes = names(snapshot, lacks)?;
+    if !should_encrypt(snapshot, spec) {
+        return None;
+    }
     let effect = if spec.ingress {
         "published ports do not answer there"
     } else {
@@ -160,11 +165,11 @@ fn used(node: &Node, pools: &[Ipv4Network]) -> HostSubnets {
 /// Advice for the case that all matching nodes are down; empty otherwise.
 fn unless_gone(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> String {
     let nodes = || snapshot.nodes().filter(|node| matches(node));
-    let first = nodes().next().filter(|_| nodes().all(|node| node.status.state == NodeState::Down));
-    let remove = first.map(|node| removal_command(snapshot, node));
-    remove
-        .map(|it| format!(". It is down: if it does not come back, run `{it}`"))
-        .unwrap_or_default()
+    let Some(first) = nodes().next() else { return String::new() };
+    if nodes().any(|node| node.status.state != NodeState::Down) {
+        return String::new();
+    }
+    format!(". It is down: if it does not come back, run `{}`", removal_command(snapshot, first))
 }
 
 /// `node a`, or `node a and 4 more` if several nodes match; `None` if no node matches.
@@ -215,10 +220,12 @@ fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
 
 /// Rejects an encrypted network if a service publishes the port that its packets use.
 fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
-    let cluster = snapshot.cluster().filter(|_| should_encrypt(snapshot, spec));
-    let port = cluster.map(|cluster| cluster.encrypted_data_path_port());
-    let holder = port.and_then(|port| Some((port, snapshot.port_holder(Protocol::Udp, port)?)));
-    let Some((port, id)) = holder else { return Ok(()) };
+    let Some(cluster) = snapshot.cluster() else { return Ok(()) };
+    if !should_encrypt(snapshot, spec) {
+        return Ok(());
+    }
+    let port = cluster.encrypted_data_path_port();
+    let Some(id) = snapshot.port_holder(Protocol::Udp, port) else { return Ok(()) };
     let service = snapshot.service(&id).map_or(id.as_str(), |it| it.spec.annotations.name.as_str());
     Err(format!(
         "encrypted networks need port {port}/udp, which service {service} publishes: publish a \

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use swarm_state::{Event, Snapshot};
 use swarm_types::image::familiar;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind};
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume_image::is_same_image;
@@ -43,6 +44,7 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let mut found = Vec::new();
     for (old, new) in effect.services() {
         let Some(old) = old else { continue };
+        // No plan has checked the image of such an update, so compare with the spec before it.
         let paused = view.service(&new.id).filter(|it| is_paused_unread(view, it));
         let last_run = paused.and_then(|it| it.previous_spec()).unwrap_or(old);
         let path_change = PathChange::of_update(view, last_run, new);
@@ -50,66 +52,118 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
         if mounts(old) == mounts(&new.spec) && old.image() == new.spec.image() {
             continue;
         }
-        let now = mounted(view, new.id, &new.spec, slots(old));
-        let image = known_image(view, new.id, &new.spec.task);
-        let declares =
-            |path: &Path| image.is_some_and(|it| it.volumes.iter().any(|it| Path::new(it) == path));
-        // A slot keeps its anonymous volumes, but without a mount only the image can ask for them.
-        let has_mount = |spec: &ServiceSpec, it: &Mounted| {
-            mounts(spec).iter().any(|mount| Path::new(&mount.target) == it.target)
+        let update = Update {
+            effect,
+            old,
+            new,
+            before: mounted(view, new.id, old, slots(old)),
+            now: mounted(view, new.id, &new.spec, slots(old)),
+            image: known_image(view, new.id, &new.spec.task),
         };
-        // A node keeps the options that a spec drops.
-        let stays = |it: &Mounted| {
-            now.contains(it)
-                || matches!(&it.data, Data::Unmanaged(name)
-                    if now.contains(&Mounted { data: Data::Volume(name.clone()), ..it.clone() }))
-        };
-        let is_left = |it: &Mounted| {
-            let loses_mount = has_mount(old, it) && !has_mount(&new.spec, it);
-            !stays(it) || loses_mount && !declares(&it.target)
-        };
-        let is_reported =
-            |it: &Mounted| path_change.iter().any(|change| change.abandoned.contains(it));
-        let before = mounted(view, new.id, old, slots(old));
-        // A reader loses nothing of its own while another service mounts the volume.
-        let is_only_read = |it: &Mounted| {
-            let Data::Volume(name) = &it.data else { return false };
-            mounts(old).iter().any(|mount| mount.read_only && Path::new(&mount.target) == it.target)
-                && users_of(&effect.after, name, 1).iter().any(|user| user.id != new.id)
-        };
-        // With `:ro`, `swarm up` bundles the files of a path with the release, as a secret.
-        let is_bundled = |it: &Mounted| {
-            let mut secrets = new.spec.task.container().into_iter().flat_map(|it| &it.secrets);
-            matches!(it.data, Data::Path(_))
-                && secrets.any(|secret| Path::new(&secret.target.name) == it.target)
-        };
-        let left = stored(view, new.id, old).into_iter();
-        let left = left
-            .filter(|it| is_left(it) && !is_reported(it) && !is_only_read(it) && !is_bundled(it));
-        found.extend(left.filter_map(|it| {
-            let mut added = now.difference(&before);
-            if let Some(moved) = added.find(|to| to.data == it.data && to.subpath == it.subpath) {
-                let earlier = view.service(&new.id).and_then(|it| it.previous_spec());
-                let undoes_move = earlier.is_some_and(|it| mounts(it) == mounts(&new.spec));
-                let follows_image = (undoes_move || old.image() != new.spec.image())
-                    && declares(&moved.target)
-                    && !declares(&it.target);
-                return (!follows_image).then(|| moved_data(old, &it, &moved.target, &now));
+        for data in stored(view, new.id, old) {
+            let is_reported = path_change.iter().any(|change| change.abandoned.contains(&data));
+            if !is_reported && update.loses(&data) {
+                found.extend(update.describe(&data));
             }
-            if !has_mount(old, &it) && !has_mount(&new.spec, &it) {
-                return Some(undeclared_data(&new.spec, &it));
-            }
-            if now.iter().all(|kept| kept.data != it.data)
-                && is_taken_over(effect, new.id, &it.data)
-            {
-                return None;
-            }
-            let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
-            let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
-            Some(left_data(old, &it, "no longer mounts it", has_subpath))
-        }));
+        }
     }
     found
+}
+
+/// A change of the mounts or the image of one service.
+struct Update<'a> {
+    effect: &'a Effect<'a>,
+    old: &'a ServiceSpec,
+    new: &'a Service,
+    /// What the old spec mounts.
+    before: BTreeSet<Mounted>,
+    /// What the new spec mounts in the same slots.
+    now: BTreeSet<Mounted>,
+    /// The new image, if it is known.
+    image: Option<&'a ImageMetadata>,
+}
+
+impl Update<'_> {
+    /// Whether the service no longer finds data of its own at the same path.
+    fn loses(&self, mounted: &Mounted) -> bool {
+        !self.keeps(mounted) && !self.only_reads(mounted) && !self.bundles(mounted)
+    }
+
+    fn keeps(&self, mounted: &Mounted) -> bool {
+        // A slot keeps its anonymous volumes, but without a mount only the image can ask for them.
+        let loses_mount = has_mount(self.old, mounted) && !has_mount(&self.new.spec, mounted);
+        if loses_mount && !self.declares(&mounted.target) {
+            return false;
+        }
+        if self.now.contains(mounted) {
+            return true;
+        }
+        // A node keeps the options that a spec drops.
+        let Data::Unmanaged(name) = &mounted.data else { return false };
+        self.now.contains(&Mounted { data: Data::Volume(name.clone()), ..mounted.clone() })
+    }
+
+    /// A reader loses nothing of its own while another service mounts the volume.
+    fn only_reads(&self, mounted: &Mounted) -> bool {
+        let Data::Volume(name) = &mounted.data else { return false };
+        let mut read_only = mounts(self.old).iter().filter(|mount| mount.read_only);
+        read_only.any(|mount| Path::new(&mount.target) == mounted.target)
+            && users_of(&self.effect.after, name, 1).iter().any(|user| user.id != self.new.id)
+    }
+
+    /// With `:ro`, `swarm up` bundles the files of a path with the release, as a secret.
+    fn bundles(&self, mounted: &Mounted) -> bool {
+        let mut secrets = self.new.spec.task.container().into_iter().flat_map(|it| &it.secrets);
+        matches!(mounted.data, Data::Path(_))
+            && secrets.any(|secret| Path::new(&secret.target.name) == mounted.target)
+    }
+
+    /// Whether the new image has a `VOLUME` at the path.
+    fn declares(&self, path: &Path) -> bool {
+        self.image.is_some_and(|image| image.volumes.iter().any(|it| Path::new(it) == path))
+    }
+
+    /// The warning about lost data; `None` if the request shows that the user means it.
+    fn describe(&self, left: &Mounted) -> Option<LeftData> {
+        let spec = &self.new.spec;
+        // The same data is mounted at another path.
+        let mut added = self.now.difference(&self.before);
+        if let Some(moved) = added.find(|to| to.data == left.data && to.subpath == left.subpath) {
+            if self.follows_image(&left.target, &moved.target) {
+                return None;
+            }
+            return Some(moved_data(self.old, left, &moved.target, &self.now));
+        }
+        // Only a `VOLUME` of the old image has asked for it.
+        if !has_mount(self.old, left) && !has_mount(spec, left) {
+            return Some(undeclared_data(spec, left));
+        }
+        // The user hands the data to another service.
+        let is_unmounted = self.now.iter().all(|kept| kept.data != left.data);
+        if is_unmounted && is_taken_over(self.effect, self.new.id, &left.data) {
+            return None;
+        }
+        let successor =
+            self.now.iter().find(|new| new.data == left.data && new.target == left.target);
+        let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
+        Some(left_data(self.old, left, "no longer mounts it", has_subpath))
+    }
+
+    /// Whether a mount moves to the image's `VOLUME`, together with a new image or to undo the last change.
+    fn follows_image(&self, from: &Path, to: &Path) -> bool {
+        if self.declares(from) || !self.declares(to) {
+            return false;
+        }
+        if self.old.image() != self.new.spec.image() {
+            return true;
+        }
+        let earlier = self.effect.before.service(&self.new.id).and_then(|it| it.previous_spec());
+        earlier.is_some_and(|spec| mounts(spec) == mounts(&self.new.spec))
+    }
+}
+
+fn has_mount(spec: &ServiceSpec, mounted: &Mounted) -> bool {
+    mounts(spec).iter().any(|mount| Path::new(&mount.target) == mounted.target)
 }
 
 /// Whether another service begins to mount the data with this request, as the old server does in a database
@@ -129,7 +183,8 @@ fn is_taken_over(effect: &Effect<'_>, from: ServiceId, data: &Data) -> bool {
 pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let view = effect.before;
     let mut undefined: Vec<&Service> = effect.left_over();
-    let created = Vec::from_iter(effect.services().filter(|it| it.0.is_none()).map(|it| it.1));
+    let created = effect.services().filter(|(old, _)| old.is_none());
+    let created = Vec::from_iter(created.map(|(_, new)| new));
     undefined.retain(|old| created.iter().any(|new| Likeness::of(old, new).is_some()));
     undefined.extend(effect.events.iter().filter_map(|event| match event {
         Event::Removed(Object::Service(service)) if !is_one_off(service) => Some(&**service),
@@ -203,8 +258,11 @@ fn moved_mounts(view: &Snapshot, service: &Service) -> Vec<LeftData> {
         let Some((image, targets)) = last_mount(view, spec, &new.data) else { continue };
         let is_kept =
             |path: &&PathBuf| now.iter().any(|it| it.data == new.data && it.target == **path);
-        let left = targets.iter().find(|it| !is_kept(it));
-        let Some(from) = left.filter(|_| !targets.contains(&new.target)) else { continue };
+        // The service had the data at this path before.
+        if targets.contains(&new.target) {
+            continue;
+        }
+        let Some(from) = targets.iter().find(|path| !is_kept(path)) else { continue };
         let follows_image =
             !is_same_image(image, spec.image()) && declares(&new.target) && !declares(from);
         if !follows_image {
@@ -245,34 +303,45 @@ fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
     let view = effect.before;
     let name = &service.spec.annotations.name;
     let stack = service.spec.annotations.stack();
-    let former_volumes = view.volumes().filter(|volume| {
-        volume.copy.has_data()
-            && volume.images.iter().any(|it| it.service == *name)
-            && users_of(&effect.after, volume.name(), volume.slot).is_empty()
-    });
-    let mut left = Vec::from_iter(former_volumes.map(|it| Data::Volume(it.name().to_owned())));
-
+    let mut left = Vec::new();
+    for volume in view.volumes().filter(|it| it.copy.has_data()) {
+        let was_its_own = volume.images.iter().any(|record| record.service == *name);
+        if was_its_own && users_of(&effect.after, volume.name(), volume.slot).is_empty() {
+            left.push(Data::Volume(volume.name().to_owned()));
+        }
+    }
     let ties = view.folder_ties(stack).iter().filter(|it| it.service == *name);
-    let former_folders = ties.flat_map(|it| &it.folders);
+    let folders = ties.flat_map(|it| &it.folders);
     let former_folders =
-        Vec::from_iter(former_folders.filter(|it| it.is_writable && !is_socket(&it.path)));
+        Vec::from_iter(folders.filter(|it| it.is_writable && !is_socket(&it.path)));
     for folder in &former_folders {
-        let services = services_of(&effect.after, stack).into_values();
-        let mut folders = services.flat_map(|it| HostFolder::all(&it.spec.task));
-        if !folders.any(|it| it.path == folder.path || it.is_writable && it.overlaps(folder)) {
+        if !is_folder_in_use(&effect.after, stack, folder) {
             left.push(Data::Path(folder.path.clone().into()));
         }
     }
-    if left.is_empty() {
-        return left;
+    if left.is_empty() || finds_its_data(view, service, &former_folders) {
+        return Vec::new();
     }
+    left
+}
 
+/// Whether a service of the stack mounts that very folder, or writes above or below it.
+fn is_folder_in_use(view: &Snapshot, stack: &str, folder: &HostFolder) -> bool {
+    let services = services_of(view, stack).into_values();
+    let mut folders = services.flat_map(|it| HostFolder::all(&it.spec.task));
+    folders.any(|other| other.path == folder.path || (other.is_writable && other.overlaps(folder)))
+}
+
+/// Whether each volume and each writable folder of the service already has data.
+fn finds_its_data(view: &Snapshot, service: &Service, former_folders: &[&HostFolder]) -> bool {
     let volumes = planned_volumes(view, service.id, &service.spec);
     let folders = Vec::from_iter(HostFolder::all(&service.spec.task).filter(|it| it.is_writable));
-    let finds_its_data = !(volumes.is_empty() && folders.is_empty())
-        && volumes.iter().all(|it| has_data(view, it))
-        && folders.iter().all(|new| former_folders.iter().any(|old| old.overlaps(new)));
-    if finds_its_data { Vec::new() } else { left }
+    // The service comes back without any place for data.
+    if volumes.is_empty() && folders.is_empty() {
+        return false;
+    }
+    volumes.iter().all(|it| has_data(view, it))
+        && folders.iter().all(|new| former_folders.iter().any(|old| old.overlaps(new)))
 }
 
 fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> LeftData {

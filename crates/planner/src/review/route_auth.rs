@@ -32,16 +32,25 @@ pub fn closed_routes<'s>(
 
 /// Whether `new` requires fewer logins than `old`, or admits an address that `old` refuses.
 pub(crate) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let [before, after] = [old, new].map(|it| &it.annotations.fields.route_options);
-    let loses_login = after.login_count() < before.login_count();
-    let is_within = !after.allow.is_empty()
-        && after.allow.iter().all(|range| {
-            before
-                .allow
-                .iter()
-                .any(|it| it.contains(range.network()) && it.prefix() <= range.prefix())
-        });
-    new.is_routed() && (loses_login || !before.allow.is_empty() && !is_within)
+    if !new.is_routed() {
+        return false;
+    }
+    let before = &old.annotations.fields.route_options;
+    let after = &new.annotations.fields.route_options;
+    if after.login_count() < before.login_count() {
+        return true;
+    }
+    // An empty list admits every address.
+    if before.allow.is_empty() {
+        return false;
+    }
+    if after.allow.is_empty() {
+        return true;
+    }
+    after.allow.iter().any(|range| {
+        let mut allowed = before.allow.iter();
+        !allowed.any(|old| old.contains(range.network()) && old.prefix() <= range.prefix())
+    })
 }
 
 #[cfg(test)]

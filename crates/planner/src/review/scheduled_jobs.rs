@@ -16,8 +16,9 @@ pub fn check_scheduled_job(
     new: &ServiceSpec,
 ) -> Result<(), String> {
     let is_changed = old.task.placement.constraints != new.task.placement.constraints;
-    let unmet = (is_changed && new.is_scheduled()).then(|| unmet_constraints(view, &new.task));
-    unmet.flatten().map_or(Ok(()), |why| {
-        Err(format!("the job could never run: {why}; correct it, or label a node first"))
-    })
+    if !is_changed || !new.is_scheduled() {
+        return Ok(());
+    }
+    let Some(why) = unmet_constraints(view, &new.task) else { return Ok(()) };
+    Err(format!("the job could never run: {why}; correct it, or label a node first"))
 }

@@ -98,11 +98,14 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     let mut joined: BTreeMap<Data, BTreeSet<ServiceId>> = BTreeMap::new();
     let mut stacks = BTreeSet::new();
     for (old, new) in effect.services() {
-        let runs_again =
-            effect.before.service(&new.id).is_some_and(|it| has_stopped_writing(effect.before, it))
-                && !is_finished(after, new);
-        let known =
-            old.filter(|_| !runs_again).map(|old| written(after, new.id, old)).unwrap_or_default();
+        let stored = effect.before.service(&new.id);
+        let had_stopped = stored.is_some_and(|it| has_stopped_writing(effect.before, it));
+        // A service that runs again joins all of its data anew.
+        let runs_again = had_stopped && !is_finished(after, new);
+        let known = match old {
+            Some(old) if !runs_again => written(after, new.id, old),
+            _ => BTreeMap::new(),
+        };
         let has_peers = !new.spec.annotations.stack().is_empty() || is_one_off(new);
         stacks.insert(new.spec.annotations.stack());
         for data in written(after, new.id, &new.spec).into_keys() {
@@ -133,29 +136,19 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
 /// Stopped or exited services that come back beside a plain container or a job of `swarm run --like`. A job
 /// that began before the service's tasks had ended was admitted beside them.
 pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
-    let is_down = |view, it: &Service| it.is_stopped() || is_finished(view, it);
     let mut index = WriterIndex::new(after);
     let mut found = Vec::new();
     for (old, new) in effect.touched_services() {
-        if !old.is_some_and(|it| is_down(effect.before, it))
-            || is_down(after, new)
-            || new.waits_for_schedule()
-        {
+        let was_down = old.is_some_and(|old| is_down(effect.before, old));
+        if !was_down || is_down(after, new) {
             continue;
         }
-        let is_repair = |job: &&Service| {
-            let mut tasks = after.tasks_of_service(&new.id);
-            is_one_off(job)
-                && !is_finished(after, job)
-                && tasks.all(|it| {
-                    it.status.state.is_terminal() && it.status.applied_at <= job.meta.created_at
-                })
-        };
+        // A job that waits for its schedule starts no task now, and a one-off job is itself a repair.
+        if new.waits_for_schedule() || is_one_off(new) {
+            continue;
+        }
         let of_stack = after.services_in(new.spec.annotations.stack());
-        let mut candidates = Vec::from_iter(of_stack.filter(is_repair));
-        if is_one_off(new) {
-            continue;
-        }
+        let mut candidates = Vec::from_iter(of_stack.filter(|job| is_repair_of(after, job, new)));
         candidates.push(new);
         let joined = &BTreeSet::from([new.id]);
         for data in written(after, new.id, &new.spec).keys() {
@@ -166,6 +159,19 @@ pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<Secon
         }
     }
     found
+}
+
+fn is_down(view: &Snapshot, service: &Service) -> bool {
+    service.is_stopped() || is_finished(view, service)
+}
+
+/// Whether `job` is an unfinished one-off job that began after all tasks of `service` had ended.
+fn is_repair_of(view: &Snapshot, job: &Service, service: &Service) -> bool {
+    if !is_one_off(job) || is_finished(view, job) {
+        return false;
+    }
+    let mut statuses = view.tasks_of_service(&service.id).map(|task| &task.status);
+    statuses.all(|status| status.state.is_terminal() && status.applied_at <= job.meta.created_at)
 }
 
 /// One volume or path that gets more writers.
@@ -186,7 +192,9 @@ impl Case<'_> {
         }
         let is_owned = match data {
             Data::Volume(name) if is_single(view, name, writers.first()?) => true,
+            // Each node has its own copy of such a volume.
             Data::Volume(name) if !was_created_with_options(view, name) => return None,
+            // A host path, or storage that Swarm does not own.
             _ => false,
         };
         let is_added = |it: &Service| self.joined.contains(&it.id);
@@ -196,24 +204,36 @@ impl Case<'_> {
         writers.retain(|it| is_added(it) || !has_stopped(view, it));
         let findings = writers.iter().filter(|it| is_added(it)).filter_map(|&new| {
             let rivals = if is_owned { writers.clone() } else { on_foreign_storage(new, &writers) };
-            let names = describe_several(view, data, &rivals)?;
-            if self.is_allowed(&rivals) {
-                return None;
-            }
-            let way_out = self.left_over(&rivals).or_else(|| self.same_command(new, &rivals));
-            // The job of `swarm run --like` can't be labeled, so the advice names the service beside it.
-            let labeled =
-                rivals.iter().find(|it| is_one_off(new) && !is_one_off(it)).unwrap_or(&new);
-            let share = data.how_to_share(view, labeled.id, &labeled.spec);
-            Some(SecondWriter {
-                service: new.spec.annotations.name.clone(),
-                data: data.clone(),
-                writers: names,
-                is_same_program: way_out.is_some(),
-                advice: way_out.map_or_else(|| share.clone(), |it| format!("{it}; {share}")),
-            })
+            self.finding(new, &rivals)
         });
+        // A refusal comes before a warning.
         findings.min_by_key(|it| !it.is_same_program)
+    }
+
+    /// The finding about `new`; `None` if it writes alone, or if the files declare all `rivals`.
+    fn finding(&self, new: &Service, rivals: &[&Service]) -> Option<SecondWriter> {
+        let writers = describe_several(self.after, self.data, rivals)?;
+        if self.is_allowed(rivals) {
+            return None;
+        }
+        let way_out = self.left_over(rivals).or_else(|| self.same_command(new, rivals));
+        // The job of `swarm run --like` can't be labeled, so the advice names the service beside it.
+        let labeled = if is_one_off(new) {
+            rivals.iter().copied().find(|rival| !is_one_off(rival)).unwrap_or(new)
+        } else {
+            new
+        };
+        let share = self.data.how_to_share(self.after, labeled.id, &labeled.spec);
+        Some(SecondWriter {
+            service: new.spec.annotations.name.clone(),
+            data: self.data.clone(),
+            writers,
+            is_same_program: way_out.is_some(),
+            advice: match way_out {
+                Some(way_out) => format!("{way_out}; {share}"),
+                None => share,
+            },
+        })
     }
 
     /// Whether one set of files declares all writers.
