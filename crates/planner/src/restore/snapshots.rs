@@ -98,14 +98,22 @@ fn has_data_of(
     cataloged: Option<&String>,
     written_at: SystemTime,
 ) -> bool {
-    match record {
-        Some(it) if it.id.as_str() == snapshot.volume => {
-            it.copy != CurrentCopy::Empty || snapshot.generation >= it.generation
+    if let Some(volume) = record {
+        // After a reset, the snapshots of the earlier generations no longer count.
+        if volume.id.as_str() == snapshot.volume {
+            return volume.copy != CurrentCopy::Empty || snapshot.generation >= volume.generation;
         }
-        Some(it) if it.stack != snapshot.stack => false,
-        Some(it) if it.copy.has_data() => true,
-        _ => cataloged == Some(&snapshot.volume) || snapshot.time >= written_at,
+        // Another stack has used the name.
+        if volume.stack != snapshot.stack {
+            return false;
+        }
+        // The snapshot is of another volume of this name, which `check_origin` reports.
+        if volume.copy.has_data() {
+            return true;
+        }
     }
+    // The state knows no data under the name, so only a volume that got its data later counts.
+    cataloged == Some(&snapshot.volume) || snapshot.time >= written_at
 }
 
 impl<'a> Candidate<'a, '_> {

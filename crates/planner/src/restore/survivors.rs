@@ -51,16 +51,24 @@ impl<'a> SurvivorSearch<'a> {
         let Some(RecordedVolume { volume, is_standby_usable, .. }) = self.record else {
             return holders.first().copied().map(Survivor::UnrecordedCopy);
         };
-        let own = holders.iter().copied().find(|it| volume.node == Some(it.id));
-        let standby = || {
-            let standby = volume.activity.standby_unless_older().filter(|_| is_standby_usable)?;
-            connected().find(|it| it.id == standby.node && it.volume(&standby.name).is_some())
-        };
-        let unconnected = unreported_address(volume, self.nodes).filter(|_| self.is_answering);
-        own.map(Survivor::OwnNode)
-            .or_else(|| holders.first().copied().map(Survivor::Copy))
-            .or_else(|| standby().map(Survivor::Standby))
-            .or_else(|| unconnected.map(|(node, address)| Survivor::UnconnectedNode(node, address)))
+        if let Some(own) = holders.iter().copied().find(|node| volume.node == Some(node.id)) {
+            return Some(Survivor::OwnNode(own));
+        }
+        if let Some(other) = holders.first().copied() {
+            return Some(Survivor::Copy(other));
+        }
+        if is_standby_usable
+            && let Some(standby) = volume.activity.standby_unless_older()
+            && let Some(node) = connected().find(|it| it.id == standby.node)
+            && node.volume(&standby.name).is_some()
+        {
+            return Some(Survivor::Standby(node));
+        }
+        if !self.is_answering {
+            return None;
+        }
+        let (node, address) = unreported_address(volume, self.nodes)?;
+        Some(Survivor::UnconnectedNode(node, address))
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_types::history::SnapshotReason::{Periodic, Release, Removed, Replaced};
 use swarm_types::timeline::{
-    Choice, SavedState, Subject, Target, Unchanged, UnchangedReason, find_state,
+    Choice, Gap, SavedState, Subject, Target, Unchanged, UnchangedReason, find_state,
 };
 use swarm_types::{NodeId, Timestamp};
 
@@ -28,6 +28,11 @@ struct Goal<'t> {
 }
 
 impl Goal<'_> {
+    /// Whether the state is of the moment that the user has named.
+    fn names(self, state: &SavedState) -> bool {
+        self.named.is_some_and(|named| named.moment() == state.moment())
+    }
+
     /// Whether volumes without a state of the named moment are chosen by time.
     fn goes_by_time(self) -> bool {
         self.named.is_none_or(|it| matches!(it.kind, History(Periodic | Removed) | Backup))
@@ -55,72 +60,108 @@ impl Timeline {
         node: Option<NodeId>,
         steps_left: usize,
     ) -> Result<Choice, ChoiceError> {
-        let mut homes = self.volumes.values().filter(|it| it.has_history && it.is_node_ready);
-        if let Some(gap) = homes.find_map(|it| self.node_gap(it.node)).filter(|_| node.is_none()) {
+        // While a volume's own node doesn't answer, another node's older state would be chosen.
+        if node.is_none()
+            && let Some(gap) = self.silent_home()
+        {
             return Err(ChoiceError::HomeSilent(gap.clone()));
         }
         let volumes = self.outside_volumes();
-        if self.states.is_empty() && self.gaps.is_empty() && !volumes.is_empty() {
+        if self.has_nothing_saved() && !volumes.is_empty() {
             return Err(ChoiceError::OnlyOutside { subject: self.subject.clone(), volumes });
         }
         let goal = self.goal(target)?;
-        let candidates = self.candidates(goal, node);
-        let mut choice = Choice { gaps: self.gaps.clone(), ..Choice::default() };
-        for (name, volume) in &self.volumes {
-            choice.without_data.extend(volume.node.is_none().then(|| name.clone()));
-            match pick(name, volume, &candidates) {
-                // The managers don't know which data the volume got instead.
-                Some(state)
-                    if goal.goes_by_time()
-                        && state.kind == History(Replaced)
-                        && !volume.lineage.records_end_of(state) =>
-                {
-                    let subject = self.subject.clone();
-                    return Err(ChoiceError::ReplacedBefore { subject, volume: name.clone() });
-                }
-                Some(state) => {
-                    let node = state.node.or(self.destination(volume, node));
-                    choice.states.push(SavedState { node, ..state.clone() });
-                }
-                None => {
-                    let reason = self.why_unchanged(name, volume, goal);
-                    choice.unchanged.push(Unchanged { volume: name.clone(), reason });
-                }
-            }
-        }
+        let mut choice = self.pick_all(goal, node)?;
         leave_removed(&mut choice, goal);
         if choice.states.is_empty() {
-            let subject = self.subject.clone();
-            return Err(if let Some(state) = goal.named.filter(|_| node.is_some()) {
-                ChoiceError::Elsewhere { host: state.host.clone() }
-            } else if self.states.is_empty() && self.gaps.is_empty() {
-                ChoiceError::NothingSaved(subject)
-            } else {
-                ChoiceError::TooEarly { subject, gaps: choice.gaps }
-            });
+            return Err(self.why_no_state(goal, node));
         }
-        // One volume's last snapshot is from before a release, and another's from after it. No code fits both.
-        let points = choice.states.iter().filter(|it| it.kind == History(Release));
-        if let Some(point) = points.min_by_key(|it| it.until).filter(|_| goal.named.is_none()) {
-            let time = self.find(&point.id)?.until;
-            if time < goal.time && choice.states.iter().any(|it| it.until > time) {
-                let steps_left = steps_left.checked_sub(1).ok_or_else(|| {
-                    ChoiceError::NoCommonRelease { subject: self.subject.clone() }
-                })?;
-                return self.choose_within(&Target::At(time), node, steps_left);
-            }
+        if let Some(time) = self.release_between(&choice, goal)? {
+            let Some(steps_left) = steps_left.checked_sub(1) else {
+                return Err(ChoiceError::NoCommonRelease { subject: self.subject.clone() });
+            };
+            return self.choose_within(&Target::At(time), node, steps_left);
         }
         choice.warnings = self.warnings(&choice, goal.time);
-        if let (Target::BeforeRelease(_), Some(point)) = (target, goal.named) {
+        if let Target::BeforeRelease(revision) = target
+            && let Some(point) = goal.named
+        {
             choice.warnings.extend(self.failure_before(point));
             choice.warnings.extend(self.point_before(point));
-            if *target == Target::BeforeRelease(None) {
-                choice
-                    .warnings
-                    .extend(self.repeat_after(point).or_else(|| self.failures_after(point)));
+            // The user has named no revision, and may not expect how far this goes back.
+            if revision.is_none() {
+                let warning = self.repeat_after(point).or_else(|| self.failures_after(point));
+                choice.warnings.extend(warning);
             }
         }
         Ok(choice)
+    }
+
+    /// The gap of a node that is ready and has a volume with history, but has not answered.
+    fn silent_home(&self) -> Option<&Gap> {
+        let mut homes = self.volumes.values().filter(|it| it.has_history && it.is_node_ready);
+        homes.find_map(|volume| self.node_gap(volume.node))
+    }
+
+    fn has_nothing_saved(&self) -> bool {
+        self.states.is_empty() && self.gaps.is_empty()
+    }
+
+    /// Gives each volume its best state, or the reason why it stays as it is.
+    fn pick_all(&self, goal: Goal<'_>, node: Option<NodeId>) -> Result<Choice, ChoiceError> {
+        let candidates = self.candidates(goal, node);
+        let mut choice = Choice { gaps: self.gaps.clone(), ..Choice::default() };
+        for (name, volume) in &self.volumes {
+            if volume.node.is_none() {
+                choice.without_data.push(name.clone());
+            }
+            let Some(state) = pick(name, volume, &candidates) else {
+                let reason = self.why_unchanged(name, volume, goal);
+                choice.unchanged.push(Unchanged { volume: name.clone(), reason });
+                continue;
+            };
+            // The managers don't know which data the volume got instead.
+            let was_replaced = goal.goes_by_time() && state.kind == History(Replaced);
+            if was_replaced && !volume.lineage.records_end_of(state) {
+                let subject = self.subject.clone();
+                return Err(ChoiceError::ReplacedBefore { subject, volume: name.clone() });
+            }
+            let node = state.node.or(self.destination(volume, node));
+            choice.states.push(SavedState { node, ..state.clone() });
+        }
+        Ok(choice)
+    }
+
+    fn why_no_state(&self, goal: Goal<'_>, node: Option<NodeId>) -> ChoiceError {
+        // The user has named both a state and a node, and that node lacks the state.
+        if node.is_some()
+            && let Some(state) = goal.named
+        {
+            return ChoiceError::Elsewhere { host: state.host.clone() };
+        }
+        let subject = self.subject.clone();
+        if self.has_nothing_saved() {
+            return ChoiceError::NothingSaved(subject);
+        }
+        ChoiceError::TooEarly { subject, gaps: self.gaps.clone() }
+    }
+
+    /// The time of a restore point, if one volume's state is from before that release and another's from after
+    /// it. No code fits both.
+    fn release_between(
+        &self,
+        choice: &Choice,
+        goal: Goal<'_>,
+    ) -> Result<Option<Timestamp>, ChoiceError> {
+        // The user has named the moment.
+        if goal.named.is_some() {
+            return Ok(None);
+        }
+        let points = choice.states.iter().filter(|it| it.kind == History(Release));
+        let Some(point) = points.min_by_key(|it| it.until) else { return Ok(None) };
+        let time = self.find(&point.id)?.until;
+        let has_later_state = choice.states.iter().any(|state| state.until > time);
+        Ok((time < goal.time && has_later_state).then_some(time))
     }
 
     pub(super) fn find(&self, id: &str) -> Result<&SavedState, ChoiceError> {
@@ -148,22 +189,30 @@ impl Timeline {
 
     /// The volumes that may have a better backup than their `chosen` state; all if nothing is chosen.
     fn needing_backups(&self, chosen: &[SavedState]) -> Vec<String> {
-        let needy = self.volumes.iter().filter(|(name, volume)| {
-            let is_covered = volume.has_history
-                && chosen.iter().any(|it| it.volume == **name && it.node == volume.node);
+        let mut needy = Vec::new();
+        for (name, volume) in self.volumes.iter().filter(|(_, it)| it.exclusion.is_none()) {
+            // The history on its own node has a state.
+            let is_own = |state: &SavedState| state.volume == *name && state.node == volume.node;
+            if volume.has_history && chosen.iter().any(is_own) {
+                continue;
+            }
             // A volume that was created again has no record of its predecessor's backups.
-            let may_have_backup = volume.last_backup.is_some()
-                || chosen
-                    .iter()
-                    .all(|it| it.volume != **name && volume.created_at > Some(it.until));
-            volume.exclusion.is_none() && may_have_backup && !is_covered
-        });
-        needy.map(|(name, _)| name.clone()).collect()
+            let is_younger =
+                |state: &SavedState| state.volume != *name && volume.created_at > Some(state.until);
+            if volume.last_backup.is_some() || chosen.iter().all(is_younger) {
+                needy.push(name.clone());
+            }
+        }
+        needy
     }
 
     fn destination(&self, volume: &TimelineVolume, node: Option<NodeId>) -> Option<NodeId> {
         let answers = volume.is_node_ready && self.node_gap(volume.node).is_none();
-        node.filter(|_| !answers || matches!(self.subject, Subject::Volume(_)))
+        // In a stack, a volume stays on its own node while that node answers.
+        if answers && !matches!(self.subject, Subject::Volume(_)) {
+            return None;
+        }
+        node
     }
 
     fn goal(&self, target: &Target) -> Result<Goal<'_>, ChoiceError> {
@@ -177,41 +226,62 @@ impl Timeline {
 
     /// The states that each volume may go back to. Volumes without one are left out.
     fn candidates(&self, goal: Goal<'_>, node: Option<NodeId>) -> Candidates<'_> {
-        let is_named = |it: &SavedState| goal.named.is_some_and(|by| by.moment() == it.moment());
-        let named = self.states.iter().filter(|it| is_named(it) && it.is_whole());
+        let named = self.states.iter().filter(|it| goal.names(it) && it.is_whole());
         let named = BTreeSet::from_iter(named.map(|it| &it.volume));
-        let was_live = |state: &SavedState| {
-            let volume = self.volumes.get(&state.volume);
-            state.until <= goal.time
-                && volume.is_some_and(|it| it.lineage.leads_to(state, goal.time))
-        };
-        let live = self.states.iter().filter(|it| was_live(it));
+        let live = self.states.iter().filter(|it| self.was_live(it, goal.time));
         // A node that is cut off keeps taking snapshots of a copy that a reset or an adoption has replaced.
         let generations = BTreeSet::from_iter(live.filter_map(|it| it.generation));
         let newest_generations = BTreeMap::from_iter(generations);
+        let is_newest_generation = |state: &SavedState| {
+            state.generation.is_none_or(|(id, number)| newest_generations.get(&id) == Some(&number))
+        };
+
         let mut candidates = Candidates::new();
         for state in self.states.iter().filter(|it| it.is_whole()) {
             let Some(volume) = self.volumes.get(&state.volume) else { continue };
-            let follows_mate = volume.mates.iter().any(|it| named.contains(it))
+            if volume.exclusion.is_some() {
+                continue;
+            }
+            // The user has chosen a node, and this state is on another one.
+            let wanted = self.destination(volume, node);
+            if wanted.zip(state.node).is_some_and(|(wanted, holder)| wanted != holder) {
+                continue;
+            }
+            // The volumes of one task get the same moment. But they are removed one by one.
+            let follows_mate = volume.mates.iter().any(|mate| named.contains(mate))
                 && goal.named.is_some_and(|it| it.kind != History(Removed));
             let fits = if named.contains(&state.volume) || follows_mate {
-                is_named(state)
+                goal.names(state)
             } else {
-                goal.goes_by_time()
-                    && was_live(state)
-                    && state.kind != OldCopy
-                    && (volume.stack.is_empty() || volume.stack == state.stack)
-                    && state
-                        .generation
-                        .is_none_or(|(id, it)| newest_generations.get(&id) == Some(&it))
+                self.fits_time(state, volume, goal) && is_newest_generation(state)
             };
-            let node = self.destination(volume, node);
-            let is_elsewhere = node.zip(state.node).is_some_and(|(wanted, it)| wanted != it);
-            if fits && !is_elsewhere && volume.exclusion.is_none() {
+            if fits {
                 candidates.entry(&state.volume).or_default().push(state);
             }
         }
         candidates
+    }
+
+    /// Whether the state was complete by `time`, and the data that its volume had then descends from it.
+    fn was_live(&self, state: &SavedState, time: Timestamp) -> bool {
+        let Some(volume) = self.volumes.get(&state.volume) else { return false };
+        state.until <= time && volume.lineage.leads_to(state, time)
+    }
+
+    /// Whether a choice by time may take the state.
+    fn fits_time(&self, state: &SavedState, volume: &TimelineVolume, goal: Goal<'_>) -> bool {
+        if !goal.goes_by_time() {
+            return false;
+        }
+        // An old copy is restored only by its id.
+        if state.kind == OldCopy {
+            return false;
+        }
+        // The repository may have backups of another stack under the same name.
+        if !volume.stack.is_empty() && volume.stack != state.stack {
+            return false;
+        }
+        self.was_live(state, goal.time)
     }
 
     fn why_unchanged(
@@ -220,28 +290,41 @@ impl Timeline {
         volume: &TimelineVolume,
         goal: Goal<'_>,
     ) -> UnchangedReason {
+        if let Some(reason) = volume.exclusion {
+            return reason;
+        }
         let own = || self.states.iter().filter(|it| it.volume == name && it.kind != OldCopy);
         let has_history = volume.has_history || own().any(|it| it.kind.is_history());
         let has_backup = volume.last_backup.is_some() || own().any(SavedState::is_whole);
-        // A release creates its new volumes a moment before its restore point is taken.
-        let release = goal.named.and_then(|it| it.revision).map(|it| it.number.saturating_add(1));
-        let release = self.deployments.iter().find(|it| Some(it.revision) == release);
-        let time = release.map_or(goal.time, |it| it.created_at.min(goal.time));
-        if let Some(reason) = volume.exclusion {
-            reason
-        } else if self.node_gap(volume.node).is_some() && (has_history || has_backup) {
-            UnchangedReason::Missing
-        } else if goal.named.is_some_and(|it| matches!(it.kind, History(Replaced) | OldCopy)) {
-            UnchangedReason::NotReplaced
-        } else if volume.created_at.is_none_or(|it| it >= time) {
-            UnchangedReason::Absent
-        } else if !has_history && !has_backup {
-            UnchangedReason::Unprotected
-        } else if !has_history && !goal.goes_by_time() {
-            UnchangedReason::NoHistory
-        } else {
-            UnchangedReason::Missing
+        let is_protected = has_history || has_backup;
+        // Its node has not answered, and may have the state.
+        if is_protected && self.node_gap(volume.node).is_some() {
+            return UnchangedReason::Missing;
         }
+        // The user undoes a restore or a failover that has left this volume alone.
+        if goal.named.is_some_and(|it| matches!(it.kind, History(Replaced) | OldCopy)) {
+            return UnchangedReason::NotReplaced;
+        }
+        if !self.existed_at(volume, goal) {
+            return UnchangedReason::Absent;
+        }
+        if !is_protected {
+            return UnchangedReason::Unprotected;
+        }
+        // It has only backups, and no backup is part of a restore point.
+        if !has_history && !goal.goes_by_time() {
+            return UnchangedReason::NoHistory;
+        }
+        UnchangedReason::Missing
+    }
+
+    /// False for a volume that was created after the goal, or that is removed.
+    fn existed_at(&self, volume: &TimelineVolume, goal: Goal<'_>) -> bool {
+        // A release creates its new volumes a moment before its restore point is taken.
+        let revision = goal.named.and_then(|it| it.revision).map(|it| it.number.saturating_add(1));
+        let release = self.deployments.iter().find(|it| Some(it.revision) == revision);
+        let time = release.map_or(goal.time, |it| it.created_at.min(goal.time));
+        volume.created_at.is_some_and(|created_at| created_at < time)
     }
 }
 

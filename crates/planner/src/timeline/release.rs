@@ -39,6 +39,19 @@ fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[&S
     }
 }
 
+/// `None` if the deployment has changed a spec.
+fn repeat_of(deployment: &DeploymentView, services: &[&Service]) -> Option<Repeat> {
+    if !deployment.services.iter().all(|entry| is_unchanged(entry, deployment, services)) {
+        return None;
+    }
+    let mut rerun = deployment.services.iter().filter(|it| it.action == DeployAction::Update);
+    let reads_host = rerun.any(|entry| {
+        let mut named = services.iter().filter(|it| it.spec.annotations.name == entry.name);
+        named.any(|service| has_host_files(service))
+    });
+    Some(if reads_host { Repeat::FromHostFolder } else { Repeat::Certain })
+}
+
 impl Timeline {
     /// Fills in [`Self::repeats`]. `swarm up` runs migrations again, so it records a revision even for
     /// unchanged files.
@@ -49,17 +62,7 @@ impl Timeline {
                 .deployments
                 .iter()
                 .any(|it| it.revision + 1 == deployment.revision && !it.is_rollback);
-            if follows_deploy
-                && deployment.services.iter().all(|it| is_unchanged(it, deployment, services))
-            {
-                let mut rerun =
-                    deployment.services.iter().filter(|it| it.action == DeployAction::Update);
-                let reads_host = rerun.any(|entry| {
-                    services
-                        .iter()
-                        .any(|it| it.spec.annotations.name == entry.name && has_host_files(it))
-                });
-                let repeat = if reads_host { Repeat::FromHostFolder } else { Repeat::Certain };
+            if follows_deploy && let Some(repeat) = repeat_of(deployment, services) {
                 self.repeats.insert(deployment.revision, repeat);
             }
         }
@@ -162,6 +165,7 @@ impl Timeline {
 
     /// Rollbacks and repeats are no releases: after them, the user still means the data before the bad release.
     fn precedes_last_release(&self, point: &SavedState) -> bool {
+        // The last release started without a restore point, so this one is of an older release.
         if self.volumes.get(&point.volume).is_some_and(|it| it.lacks_last_point) {
             return false;
         }
@@ -171,16 +175,18 @@ impl Timeline {
         };
         let later = self.deployments.iter().filter(|it| it.revision > own.revision);
         let mut later = later.filter(|it| !self.is_repeat(it.revision));
-        if self.is_repeat(own.revision + 1) && later.clone().all(|it| it.is_rollback) {
+        let next = own.revision + 1;
+        // The point was taken for a repeat, and no release has followed.
+        if self.is_repeat(next) && later.clone().all(|it| it.is_rollback) {
             return false;
         }
-        later.all(|it| {
-            if it.revision == own.revision + 1 {
-                !it.is_rollback
-            } else {
-                // Releases that were written while the point was pending share it.
-                it.is_rollback || it.created_at <= point.from
+        later.all(|deployment| {
+            // The point was taken for this deployment, so it must be a release.
+            if deployment.revision == next {
+                return !deployment.is_rollback;
             }
+            // Releases that were written while the point was pending share it.
+            deployment.is_rollback || deployment.created_at <= point.from
         })
     }
 

@@ -6,7 +6,7 @@ use swarm_types::Timestamp;
 use swarm_types::text::human_duration;
 
 use super::StateKind::OldCopy;
-use super::{Choice, Subject, Timeline};
+use super::{Choice, SavedState, Subject, Timeline};
 
 /// Periodic snapshots of the same step are closer than this.
 const MAX_QUIET_GAP: Duration = Duration::from_secs(5);
@@ -27,6 +27,19 @@ fn time_gap(choice: &Choice) -> Option<String> {
     })
 }
 
+/// Warns if the state is from another revision than the choice as a whole.
+fn other_revision(choice: &Choice, state: &SavedState) -> Option<String> {
+    let own = state.revision?;
+    let running = choice.revision()?;
+    if own == running {
+        return None;
+    }
+    Some(format!(
+        "the snapshot of volume {} is from revision {}, and may not match those from revision {}",
+        state.volume, own.number, running.number
+    ))
+}
+
 impl Timeline {
     /// `time` is the one that the user wants to go back to.
     pub(super) fn warnings(&self, choice: &Choice, time: Timestamp) -> Vec<String> {
@@ -40,53 +53,64 @@ impl Timeline {
             );
         }
         for state in &choice.states {
-            let name = &state.volume;
-            if let Some((own, running)) = state.revision.zip(choice.revision())
-                && own != running
-            {
-                warnings.push(format!(
-                    "the snapshot of volume {name} is from revision {}, and may not match those \
-                     from revision {}",
-                    own.number, running.number
-                ));
-            }
-            let mut old = self.states.iter().filter(|it| it.volume == *name && it.kind == OldCopy);
-            if old.any(|it| state.until < it.until && it.until < time) {
-                warnings.push(format!(
-                    "volume {name} changed to another copy between this snapshot and that time; \
-                     `swarm volume snapshots {name}` lists the old copy, which is newer"
-                ));
-            }
-            let volume = self.volumes.get(name);
-            if let Some(rewind) = volume.and_then(|it| it.lineage.rewind_after(state, time)) {
-                warnings.push(format!(
-                    "a restore or failover took volume {name} back {} before that time, and no snapshot \
-                     since then is available: the snapshots that it abandoned are skipped",
-                    human_duration(time.since(rewind.at)).to_lowercase()
-                ));
-            }
-            if state.kind == OldCopy
-                && self.volumes.get(name).is_some_and(|it| it.node != state.node)
-            {
-                warnings.push(format!(
-                    "the old copy of volume {name} has the time and the revision at which the volume \
-                     left {}: if that node had failed earlier, its data is older",
-                    state.host
-                ));
-            }
-            let mates = self.volumes.get(name).map_or(&[][..], |it| &it.mates);
-            let mut later = choice.states.iter().filter(|it| it.volume > *name);
-            if let Some(mate) =
-                later.find(|it| mates.contains(&it.volume) && it.moment() != state.moment())
-            {
-                warnings.push(format!(
-                    "a task mounts the volumes {name} and {} together, but their snapshots were \
-                     not taken together",
-                    mate.volume
-                ));
-            }
+            warnings.extend(other_revision(choice, state));
+            warnings.extend(self.newer_old_copy(state, time));
+            warnings.extend(self.skipped_snapshots(state, time));
+            warnings.extend(self.uncertain_age(state));
+            warnings.extend(self.mate_apart(choice, state));
         }
         warnings.extend(time_gap(choice));
         warnings
+    }
+
+    /// Warns if an old copy is closer to `time` than the state. A choice by time skips old copies.
+    fn newer_old_copy(&self, state: &SavedState, time: Timestamp) -> Option<String> {
+        let name = &state.volume;
+        let mut copies = self.states.iter().filter(|it| it.volume == *name && it.kind == OldCopy);
+        if !copies.any(|copy| state.until < copy.until && copy.until < time) {
+            return None;
+        }
+        Some(format!(
+            "volume {name} changed to another copy between this snapshot and that time; \
+             `swarm volume snapshots {name}` lists the old copy, which is newer"
+        ))
+    }
+
+    /// Warns if the state is from before a restore or a failover that precedes `time`.
+    fn skipped_snapshots(&self, state: &SavedState, time: Timestamp) -> Option<String> {
+        let name = &state.volume;
+        let rewind = self.volumes.get(name)?.lineage.rewind_after(state, time)?;
+        Some(format!(
+            "a restore or failover took volume {name} back {} before that time, and no snapshot \
+             since then is available: the snapshots that it abandoned are skipped",
+            human_duration(time.since(rewind.at)).to_lowercase()
+        ))
+    }
+
+    /// Warns if the state is an old copy on a node that the volume has left.
+    fn uncertain_age(&self, state: &SavedState) -> Option<String> {
+        let name = &state.volume;
+        if state.kind != OldCopy || self.volumes.get(name)?.node == state.node {
+            return None;
+        }
+        Some(format!(
+            "the old copy of volume {name} has the time and the revision at which the volume \
+             left {}: if that node had failed earlier, its data is older",
+            state.host
+        ))
+    }
+
+    /// Warns if another volume of the same task goes back to another moment.
+    fn mate_apart(&self, choice: &Choice, state: &SavedState) -> Option<String> {
+        let name = &state.volume;
+        let mates = &self.volumes.get(name)?.mates;
+        // Each pair is named once.
+        let mut later = choice.states.iter().filter(|it| it.volume > *name);
+        let mate = later.find(|it| mates.contains(&it.volume) && it.moment() != state.moment())?;
+        Some(format!(
+            "a task mounts the volumes {name} and {} together, but their snapshots were \
+             not taken together",
+            mate.volume
+        ))
     }
 }
