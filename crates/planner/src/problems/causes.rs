@@ -100,25 +100,29 @@ struct Causes<'v> {
 impl<'v> Causes<'v> {
     /// The key of a current problem that explains the symptom.
     fn listed_cause(&self, service: &'v Service, symptom: &Problem) -> Option<String> {
-        let volumes = self.volumes_of(service).map(|it| volumes::key(&it.volume));
-        // A member that fails doesn't use the volumes of the other members.
-        let volumes = volumes.filter(|_| !service.spec.has_members());
-        let own = volumes.chain(self.host_problem(service)).filter_map(|it| self.listed.get(&it));
-        let readiness =
-            self.readiness(service).filter(|_| symptom.kind == ProblemKind::RouteFailing);
-        let needed = self.needed(service, symptom.kind).into_iter();
-        let needed = needed.filter(|it| {
-            let losses = self.recent_losses(it);
-            losses.is_empty() || losses.iter().any(|(_, at)| self.began_with(symptom, *at))
-        });
-        let mut causes =
-            own.chain(readiness).chain(needed.filter_map(|it| self.outage(it, service)));
         // A failed run is listed until the next one, so it may be much older than the other problem.
         let may_follow = |cause: &&Problem| {
             let earliest = cause.since.map(|since| since.before(DETECTION_TIME));
             symptom.kind != ProblemKind::JobFailed || symptom.since >= earliest
         };
-        causes.find(may_follow).map(|it| it.key.clone())
+        let mut own: Vec<&Problem> = Vec::new();
+        // A member that fails doesn't use the volumes of the other members.
+        if !service.spec.has_members() {
+            let keys = self.volumes_of(service).map(|status| volumes::key(&status.volume));
+            own.extend(keys.filter_map(|key| self.listed.get(&key)));
+        }
+        own.extend(self.host_problem(service).and_then(|key| self.listed.get(&key)));
+        // A route fails while no task passes its readiness check.
+        if symptom.kind == ProblemKind::RouteFailing {
+            own.extend(self.readiness(service));
+        }
+        // A service that was lost with a node explains no symptom that is older than that loss.
+        let needed = self.needed(service, symptom.kind).into_iter().filter(|needed| {
+            let losses = self.recent_losses(needed);
+            losses.is_empty() || losses.iter().any(|(_, at)| self.began_with(symptom, *at))
+        });
+        let outages = needed.filter_map(|needed| self.outage(needed, service));
+        own.into_iter().chain(outages).find(may_follow).map(|cause| cause.key.clone())
     }
 
     /// False if the symptom is known to be older than the loss of a node.
@@ -149,9 +153,13 @@ impl<'v> Causes<'v> {
         let name = &service.spec.annotations.name;
         // A sidecar needs the task in its own slot.
         let is_sidecar = dependent.spec.task.is_sidecar_of(name);
-        let is_out = |it: &&Problem| {
-            it.kind == ProblemKind::CrashLoop && (is_sidecar || !self.serves_steadily(service))
-                || !survived::serves(self.view, service)
+        let is_out = |problem: &&Problem| {
+            // A task in a crash loop serves now and then, which is not enough.
+            let is_looping = problem.kind == ProblemKind::CrashLoop;
+            if is_looping && (is_sidecar || !self.serves_steadily(service)) {
+                return true;
+            }
+            !survived::serves(self.view, service)
         };
         self.listed.get(&service_key(name)).filter(is_out).or_else(|| self.readiness(service))
     }
@@ -175,8 +183,10 @@ impl<'v> Causes<'v> {
         if self.is_unplaced(service) {
             let constraints = &service.spec.task.placement.constraints;
             let suitable = || view.nodes().filter(|it| constraint::met(constraints, it));
-            let first = suitable().next().filter(|_| !suitable().any(|it| is_ready(it)));
-            return first.map(|it| nodes::key(it.id));
+            if suitable().any(|node| is_ready(node)) {
+                return None;
+            }
+            return suitable().next().map(|node| nodes::key(node.id));
         }
         let failing = view.tasks_of_service(&service.id);
         let last = failing.filter(|it| it.has_failed() || it.status.unhealthy).last()?;
@@ -192,45 +202,81 @@ impl<'v> Causes<'v> {
     /// counts as needed.
     fn lost_node(&self, service: &'v Service, symptom: &Problem) -> Option<&'v Node> {
         let stack = service.spec.annotations.stack();
-        let data = self.statuses.iter().filter(|it| !stack.is_empty() && it.volume.stack == stack);
-        let stateful = data.flat_map(|it| &it.services).filter(|_| !self.is_unplaced(service));
-        let stateful = stateful.filter_map(|it| self.view.service_by_name(it)).map(AsRef::as_ref);
-        let suspects =
-            iter::once(service).chain(self.needed(service, symptom.kind)).chain(stateful);
-        let losses = suspects.flat_map(|it| self.recent_losses(it)).filter(|(_, lost_at)| {
-            let is_unchanged = service.job.is_some() || service.meta.updated_at <= *lost_at;
-            is_unchanged && self.began_with(symptom, *lost_at)
-        });
+        let mut suspects = vec![service];
+        suspects.extend(self.needed(service, symptom.kind));
+        // No other service explains a task without a node.
+        if !stack.is_empty() && !self.is_unplaced(service) {
+            let data = self.statuses.iter().filter(|status| status.volume.stack == stack);
+            let names = data.flat_map(|status| &status.services);
+            suspects
+                .extend(names.filter_map(|name| self.view.service_by_name(name)).map(|it| &**it));
+        }
+        let losses =
+            suspects.into_iter().flat_map(|it| self.recent_losses(it)).filter(|(_, lost_at)| {
+                let is_unchanged = service.job.is_some() || service.meta.updated_at <= *lost_at;
+                is_unchanged && self.began_with(symptom, *lost_at)
+            });
         losses.max_by_key(|(_, lost_at)| *lost_at).map(|(node, _)| node)
     }
 
     /// The nodes with which the service has lost a task, and the times of those losses. Empty once the
     /// service has had time to recover.
     fn recent_losses(&self, service: &'v Service) -> Vec<(&'v Node, ClusterTime)> {
-        let now = self.observed.now;
-        let tasks = || self.view.tasks_of_service(&service.id);
-        let ran_until = |task: &Task, at: ClusterTime| {
-            !task.status.state.is_terminal() || task.status.applied_at >= at
-        };
-        let losses = tasks().filter_map(|task| {
-            let node = self.view.node(&task.node?)?.as_ref();
-            if node.may_run_tasks() {
-                let returned_at =
-                    node.status.returned_at.filter(|at| now.since(*at) < RECOVERY_TIME)?;
-                let successor = tasks().find(|it| it.replaces == Some(task.id))?;
-                let lost_at = successor.meta.created_at;
-                let was_away = task.meta.created_at < returned_at && ran_until(task, returned_at);
-                let was_lost = task.was_interrupted() || lost_at <= returned_at;
-                return (was_away && was_lost).then_some((node, lost_at));
-            }
-            let lost_at = node.status.down_at.or(node.status.stopped_at)?;
-            let waits_for_data = self.volumes_of(service).any(|it| it.node == Some(node.id))
-                && !survived::serves(self.view, service);
-            let is_recent = now.since(lost_at) < RECOVERY_TIME
-                || self.volumes_of(service).any(|it| recent_switch(&it.volume, now).is_some());
-            (ran_until(task, lost_at) && (waits_for_data || is_recent)).then_some((node, lost_at))
+        let losses = self.view.tasks_of_service(&service.id).filter_map(|task| {
+            let node: &Node = self.view.node(&task.node?)?;
+            let lost_at = if node.may_run_tasks() {
+                self.loss_on_returned_node(service, task, node)?
+            } else {
+                self.loss_on_absent_node(service, task, node)?
+            };
+            Some((node, lost_at))
         });
         losses.collect()
+    }
+
+    /// When the task was replaced, if the outage of a node that has just returned is the reason.
+    fn loss_on_returned_node(
+        &self,
+        service: &Service,
+        task: &Task,
+        node: &Node,
+    ) -> Option<ClusterTime> {
+        let returned_at = node.status.returned_at?;
+        if self.observed.now.since(returned_at) >= RECOVERY_TIME {
+            return None;
+        }
+        // The task began after the outage, or had ended before the node's return.
+        if task.meta.created_at >= returned_at || !ran_until(task, returned_at) {
+            return None;
+        }
+        let mut tasks = self.view.tasks_of_service(&service.id);
+        let replaced_at = tasks.find(|next| next.replaces == Some(task.id))?.meta.created_at;
+        // Either the node has ended the task, or the managers replaced it while the node was away.
+        (task.was_interrupted() || replaced_at <= returned_at).then_some(replaced_at)
+    }
+
+    /// When the node of the task was lost, if the service still suffers from that.
+    fn loss_on_absent_node(
+        &self,
+        service: &'v Service,
+        task: &Task,
+        node: &Node,
+    ) -> Option<ClusterTime> {
+        let now = self.observed.now;
+        let lost_at = node.status.down_at.or(node.status.stopped_at)?;
+        if !ran_until(task, lost_at) {
+            return None;
+        }
+        if now.since(lost_at) < RECOVERY_TIME {
+            return Some(lost_at);
+        }
+        // The time to recover starts again when a volume leaves the node.
+        if self.volumes_of(service).any(|status| recent_switch(&status.volume, now).is_some()) {
+            return Some(lost_at);
+        }
+        // The service cannot recover while it waits for its data.
+        let has_data_there = self.volumes_of(service).any(|status| status.node == Some(node.id));
+        (has_data_there && !survived::serves(self.view, service)).then_some(lost_at)
     }
 
     fn volumes_of(&self, service: &'v Service) -> impl Iterator<Item = &'v VolumeStatus> {
@@ -239,42 +285,68 @@ impl<'v> Causes<'v> {
     }
 }
 
+/// False if the task is known to have ended before that time.
+fn ran_until(task: &Task, at: ClusterTime) -> bool {
+    !task.status.state.is_terminal() || task.status.applied_at >= at
+}
+
 /// Makes a failed release the cause of its services' problems, unless they have another cause or began
 /// much later. The deployment says all that the paused updates of its services would say.
 fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
     let starts: BTreeMap<_, _> = all.iter().map(|it| (it.key.clone(), it.since)).collect();
-    // The key of the failed release, by the key of its service.
-    let mut releases = BTreeMap::new();
-    for problem in all.iter().filter(|it| it.kind == ProblemKind::UpdatePaused) {
-        if view.service_by_name(&problem.object).is_some_and(|it| it.is_paused()) {
-            releases.insert(service_key(&problem.object), problem.key.clone());
-        }
-    }
+    let mut releases = paused_updates(view, all);
     let mut redundant = BTreeSet::new();
-    let is_broken =
-        |it: &&Problem| it.kind == ProblemKind::DeploymentFailed && it.severity == Severity::Fault;
-    for problem in all.iter().filter(is_broken) {
-        let deployment = view.newest_deployments().find(|it| it.stack() == problem.stack);
-        for name in deployment.into_iter().flat_map(|it| failed_services(view, it)) {
-            redundant.extend(releases.insert(service_key(name), problem.key.clone()));
-        }
+    for (service, deployment) in broken_deployments(view, all) {
+        redundant.extend(releases.insert(service, deployment));
     }
     all.retain(|it| it.kind != ProblemKind::UpdatePaused || !redundant.contains(&it.key));
+
     let mut blamed = BTreeSet::new();
-    for problem in all.iter_mut().filter(|it| !it.cause.iter().any(|key| starts.contains_key(key)))
-    {
-        let began_at = problem.since;
-        let is_recent = |release: &&String| {
-            let failed_at = starts.get(*release).copied().flatten();
-            failed_at.is_none_or(|at| began_at <= Some(at.after(RELEASE_TIME)))
-        };
-        problem.cause = releases.get(&problem.key).filter(is_recent).cloned();
-        blamed.extend(problem.cause.iter().map(|release| (release.clone(), problem.key.clone())));
+    for problem in all.iter_mut() {
+        if problem.cause.as_ref().is_some_and(|key| starts.contains_key(key)) {
+            continue;
+        }
+        problem.cause = None;
+        let Some(release) = releases.get(&problem.key) else { continue };
+        // The service kept working for long after the release had failed.
+        let failed_at = starts.get(release).copied().flatten();
+        if failed_at.is_some_and(|at| problem.since > Some(at.after(RELEASE_TIME))) {
+            continue;
+        }
+        problem.cause = Some(release.clone());
+        blamed.insert((release.clone(), problem.key.clone()));
     }
     // A release names its service as its cause, which would now be a cycle.
     for problem in all {
         problem.cause.take_if(|cause| blamed.contains(&(problem.key.clone(), cause.clone())));
     }
+}
+
+/// The key of each paused update, by the key of its service.
+fn paused_updates(view: &Snapshot, all: &[Problem]) -> BTreeMap<String, String> {
+    let mut updates = BTreeMap::new();
+    for problem in all.iter().filter(|it| it.kind == ProblemKind::UpdatePaused) {
+        if view.service_by_name(&problem.object).is_some_and(|it| it.is_paused()) {
+            updates.insert(service_key(&problem.object), problem.key.clone());
+        }
+    }
+    updates
+}
+
+/// The key of each service that a failed deployment has left broken, with the key of that deployment.
+fn broken_deployments(view: &Snapshot, all: &[Problem]) -> Vec<(String, String)> {
+    let mut broken = Vec::new();
+    for problem in all {
+        if problem.kind != ProblemKind::DeploymentFailed || problem.severity != Severity::Fault {
+            continue;
+        }
+        let deployment = view.newest_deployments().find(|it| it.stack() == problem.stack);
+        let Some(deployment) = deployment else { continue };
+        for name in failed_services(view, deployment) {
+            broken.push((service_key(name), problem.key.clone()));
+        }
+    }
+    broken
 }
 
 /// The names of the services that have failed in a deployment, and that no user has updated since.
@@ -295,6 +367,7 @@ fn follow_chains(all: &mut [Problem]) {
         all.iter().map(|it| (it.key.clone(), it.cause.clone())).collect();
     let cause_of = |key: &String| causes.get(key)?.clone().filter(|it| causes.contains_key(it));
     let chain = |key: String| iter::successors(Some(key), cause_of).take(MAX_CHAIN);
+    // A long enough chain ends at its root or in a cycle. From there, a second one visits only that cycle.
     let roots: BTreeMap<&String, String> = causes
         .keys()
         .filter_map(|key| Some((key, chain(chain(key.clone()).last()?).min()?)))

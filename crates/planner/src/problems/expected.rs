@@ -156,6 +156,8 @@ fn is_explained_by(
     }
     // Many compose files omit `depends_on`.
     let stack = service.spec.annotations.stack();
-    !stack.is_empty() && stack == status.volume.stack
-        || needed_by(view, service).into_iter().any(mounts)
+    if !stack.is_empty() && stack == status.volume.stack {
+        return true;
+    }
+    needed_by(view, service).into_iter().any(mounts)
 }

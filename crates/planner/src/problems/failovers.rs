@@ -104,11 +104,13 @@ fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Prob
         let key = format!("{}/{suffix}", key(volume));
         of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "").with_fault(&fault)
     };
-    let blocked = blocker(view, volume, now).filter(|_| status.state == VolumeState::Ready);
-    let blocked = blocked
-        .filter(|why| !expected::is_blocker(view, volume, why, now))
-        .map(|why| Problem { cause: standby_cause(view, volume), ..problem("no_failover", why) });
-    let mut all = Vec::from_iter(blocked);
+    let mut all = Vec::new();
+    if status.state == VolumeState::Ready
+        && let Some(why) = blocker(view, volume, now)
+        && !expected::is_blocker(view, volume, &why, now)
+    {
+        all.push(Problem { cause: standby_cause(view, volume), ..problem("no_failover", why) });
+    }
     if !expected::has_just_grown(view, now) {
         all.extend(few_managers(view).map(|why| problem("few_managers", why)));
     }

@@ -58,7 +58,10 @@ fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
 
 /// A job starts no run while its update is paused. No run fails, so no other problem shows that.
 fn paused(job: &Service) -> Option<Problem> {
-    let update = job.update_status().filter(|_| job.is_paused())?;
+    if !job.is_paused() {
+        return None;
+    }
+    let update = job.update_status()?;
     let name = &job.spec.annotations.name;
     let (why, fault) = paused_by(update);
     let text = format!("job {name} starts no run: {why}");

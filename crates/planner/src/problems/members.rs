@@ -39,24 +39,27 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
     let homes = members_by_node(view, service);
     let count = service.spec.member_count();
     let spare = count.saturating_sub(service.spec.min_serving_tasks()).max(1);
-    let (node, members) = homes.iter().find(|(_, it)| it.len() as u64 > spare)?;
+    let (node, members) = homes.iter().find(|(_, members)| members.len() as u64 > spare)?;
     let tasks = |slot: u64| view.tasks_in_slot(&service.id, slot).filter(|it| it.wanted());
     let runs = |slot: u64| tasks(slot).any(|it| it.status.is_healthy() && !view.is_lost(it));
     // A missing member comes first: the budget may refuse the move.
-    if !homes.values().flatten().all(|it| runs(it.0)) {
+    if !homes.values().flatten().all(|&(slot, _)| runs(slot)) {
         return None;
     }
     let is_ready = |slot: u64| tasks(slot).any(|it| it.passes_readiness());
-    let &(_, volume) = members.iter().max_by_key(|it| (!is_ready(it.0), it.0))?;
+    // Spare the member that takes the connections, if another one can move.
+    let &(_, volume) = members.iter().max_by_key(|(slot, _)| (!is_ready(*slot), *slot))?;
     let group = VolumeGroup::of(view, volume).services;
     // Members that share a volume can only move together.
-    if group.iter().any(|(it, slots)| it.id == service.id && *slots > 1) {
+    if group.iter().any(|(user, slots)| user.id == service.id && *slots > 1) {
         return None;
     }
-    let is_free = |it: &Node| {
-        !homes.contains_key(&it.id)
-            && it.peer_addr().is_some()
-            && check_move(view, &group, it.id).is_ok()
+    let is_free = |node: &Node| {
+        // A node that has a member would be the next crowded one.
+        if homes.contains_key(&node.id) {
+            return false;
+        }
+        node.peer_addr().is_some() && check_move(view, &group, node.id).is_ok()
     };
     let target = view.node(&best_node_for(view, &group, is_free)?)?;
     let host = target.reference(view.namesakes(target));
@@ -101,14 +104,18 @@ pub(super) fn explain_delay(
             .into_iter()
             .filter_map(|it| activity.outcome(it))
             .any(|it| it.fault.is_some());
+    // The copy is not merely late, or the problem already has a cause.
+    if has_failed || problem.cause.is_some() {
+        return problem;
+    }
     let group_size = VolumeGroup::of(view, volume).volumes.len();
-    match blocked_copy(view, volume, kind, group_size, observed.now) {
-        Some((service, over)) if !has_failed && problem.cause.is_none() => Problem {
-            text: format!("{}; {}", problem.text, over.status()),
-            advice: format!("bring the member back or replace it{remedy}").into(),
-            cause: Some(key(&service.spec.annotations.name)),
-            ..problem
-        },
-        _ => problem,
+    let Some((service, over)) = blocked_copy(view, volume, kind, group_size, observed.now) else {
+        return problem;
+    };
+    Problem {
+        text: format!("{}; {}", problem.text, over.status()),
+        advice: format!("bring the member back or replace it{remedy}").into(),
+        cause: Some(key(&service.spec.annotations.name)),
+        ..problem
     }
 }

@@ -203,9 +203,16 @@ fn revival(node: &Node) -> String {
 
 /// All workers lose a single manager whose address changes. Several managers tell them the new one.
 fn new_address(view: &Snapshot, node: &Node) -> Option<String> {
+    // The node has said that it stops, so it has not lost its manager.
+    if node.status.stopped_at.is_some() {
+        return None;
+    }
     let mut others = view.nodes().filter(|it| it.is_manager() || it.is_up());
-    let only = others.next().filter(|it| it.id != node.id && others.next().is_none())?;
-    let address = only.peer_addr().filter(|_| node.status.stopped_at.is_none())?;
+    let only = others.next()?;
+    if only.id == node.id || others.next().is_some() {
+        return None;
+    }
+    let address = only.peer_addr()?;
     Some(format!("if the manager's address has changed, run `swarm join {address}` on the node"))
 }
 
@@ -346,7 +353,10 @@ fn disk(node: &Node) -> Option<Problem> {
 
 fn certificate(node: &Node, observed: &Observations) -> Option<Problem> {
     let host = &node.description.host;
-    let expires_at = host.certificate_expires_at.filter(|_| host.is_renewal_overdue)?;
+    if !host.is_renewal_overdue {
+        return None;
+    }
+    let expires_at = host.certificate_expires_at?;
     let left = expires_at.since(observed.wall_now());
     let text = format!(" has not renewed its certificate, which expires in {}", in_words(left));
     let late = of_node(node, "/certificate", ProblemKind::NodeCertificate, &text, SEE_JOURNAL);

@@ -33,7 +33,10 @@ pub(super) fn cause_of(view: &Snapshot, volume: &Volume) -> Option<String> {
     let node = view.node(&volume.node?)?;
     let needs_pool =
         volume.needs_pool() || is_pooled(view, volume) || node.pool_fault(volume.name()).is_some();
-    cause(view, node.id).filter(|_| needs_pool)
+    if !needs_pool {
+        return None;
+    }
+    cause(view, node.id)
 }
 
 /// The problem of a node that is ready.

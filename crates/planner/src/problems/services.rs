@@ -102,8 +102,10 @@ impl<'v> Review<'v> {
     fn tasks(&self, service: &'v Service) -> Option<Verdict> {
         let slots = ServiceSlots::of(self.view, service);
         if slots.desired == 0 {
-            let is_global = service.spec.mode.is_global();
-            return is_global.then(|| self.without_node(service)).flatten().map(Verdict::Problem);
+            if !service.spec.mode.is_global() {
+                return None;
+            }
+            return self.without_node(service).map(Verdict::Problem);
         }
         if let Some(problem) = ended_lease(self.view, service, self.observed.now) {
             return Some(Verdict::Problem(problem));
@@ -198,24 +200,23 @@ impl<'v> Review<'v> {
         let view = self.view;
         let now = self.observed.now;
         let name = &service.spec.annotations.name;
-        let (slot, gap) = slots.worst_gap(now).filter(|_| cancellation(view, service).is_none())?;
+        let (slot, gap) = slots.worst_gap(now)?;
+        // A rollback has cancelled the run, so no task is missed.
+        if cancellation(view, service).is_some() {
+            return None;
+        }
         let running = slots.without_gap(now);
         let desired = slots.desired;
         let short = |why: &str, cause: Option<String>| {
             let text = format!("service {name} runs {running} of {desired} tasks: {why}");
             Problem {
                 since: Some(self.observed.wall(gap.since.min(now))),
-                advice: if gap.obstacle.is_final() {
-                    format!(
-                        "see `swarm service ps {name}`; `swarm service update --force {name}` starts it again"
-                    ).into()
-                } else {
-                    format!("see `swarm service ps {name}`").into()
-                },
+                advice: shortage_advice(name, gap.obstacle).into(),
                 cause,
                 ..service_fault(service, ProblemKind::ShortOfTasks, &text)
             }
         };
+        // No task starts until a user chooses an image.
         if let Some(fault) = awaited_order(view, service) {
             return Some(Verdict::Problem(short(&fault.to_string(), None).with_fault(&fault)));
         }
@@ -229,29 +230,37 @@ impl<'v> Review<'v> {
             let is_late = is_late && granted::Drain::current(view, awaited, now).is_none();
             return Some(if is_late { Verdict::Problem(problem) } else { Verdict::Waits(problem) });
         }
-        let problem = match self.volumes.get(name.as_str()) {
-            Some(status) => {
-                let why = format!("waiting for volume {}", status.volume.name());
-                // A move or a restore stops the tasks for a while, which is not a problem in itself.
-                let is_due = is_late || status.problem.is_some();
-                is_due.then(|| short(&why, Some(volumes::key(&status.volume))))
+        if let Some(status) = self.volumes.get(name.as_str()) {
+            // A move or a restore stops the tasks for a while, which is not a problem in itself.
+            if !is_late && status.problem.is_none() {
+                return None;
             }
-            None => (is_late || !gap.obstacle.is_expected()).then(|| {
-                let node = slot.tasks.iter().rev().find_map(|task| task.node);
-                let why = explain(gap.obstacle);
-                let cause = node.and_then(|node| nodes::cause(view, node));
-                let problem = short(&why.to_string(), cause);
-                match TaskFault::from(why) {
-                    // The problem has the code of what went wrong, and not of the restart policy's reaction.
-                    TaskFault::LastTry { cause } | TaskFault::RestartsExhausted { cause } => {
-                        problem.with_fault(*cause)
-                    }
-                    fault => problem.with_fault(&fault),
-                }
-            }),
-        };
-        problem.map(Verdict::Problem)
+            let why = format!("waiting for volume {}", status.volume.name());
+            return Some(Verdict::Problem(short(&why, Some(volumes::key(&status.volume)))));
+        }
+        // Nothing has failed, and the task still has time to start.
+        if !is_late && gap.obstacle.is_expected() {
+            return None;
+        }
+        let node = slot.tasks.iter().rev().find_map(|task| task.node);
+        let why = explain(gap.obstacle);
+        let problem = short(&why.to_string(), node.and_then(|node| nodes::cause(view, node)));
+        Some(Verdict::Problem(match TaskFault::from(why) {
+            // The problem has the code of what went wrong, and not of the restart policy's reaction.
+            TaskFault::LastTry { cause } | TaskFault::RestartsExhausted { cause } => {
+                problem.with_fault(*cause)
+            }
+            fault => problem.with_fault(&fault),
+        }))
     }
+}
+
+fn shortage_advice(name: &str, obstacle: Obstacle<'_>) -> String {
+    let see = format!("see `swarm service ps {name}`");
+    if obstacle.is_final() {
+        return format!("{see}; `swarm service update --force {name}` starts it again");
+    }
+    see
 }
 
 /// Whether a deployment has completed with this task. It has then outlived the crashes before it.
@@ -282,16 +291,18 @@ fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
 fn explain(obstacle: Obstacle<'_>) -> Fault {
     let Obstacle::Starting(task) = obstacle else { return obstacle.fault().unwrap_or_default() };
     let status = &task.status;
-    let cause =
-        obstacle.reason().filter(|_| status.state >= TaskState::Assigned && !status.unhealthy);
+    let is_assigned = status.state >= TaskState::Assigned;
+    let cause = if is_assigned && !status.unhealthy { obstacle.reason() } else { None };
     let text = format!("a task stays in the state {}", status.state.as_str());
     Fault { cause: cause.map(Box::new), ..Fault::note(text) }
 }
 
 /// A job whose run a restore has undone has nothing to fix: the next deploy runs it again.
 fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
-    let update =
-        service.update_status().filter(|_| service.is_paused() && !is_undone(view, service))?;
+    let update = service.update_status()?;
+    if !service.is_paused() || is_undone(view, service) {
+        return None;
+    }
     let name = &service.spec.annotations.name;
     let (why, fault) = paused_by(update);
     let text = format!("the update of service {name} is paused: {why}");
@@ -358,6 +369,43 @@ pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem
     Some(Problem { key: format!("{}/login", fault.key), ..fault }.with_fault(&why))
 }
 
+/// What to do after a failed deployment.
+fn deployment_advice(view: &Snapshot, deployment: &Deployment) -> Advice {
+    let stack = deployment.stack();
+    let status = &deployment.status;
+    if offers_data_rollback(view, deployment) {
+        let before = rollback_arguments(stack, previous::data_before_failure(view, deployment));
+        let action = format!(
+            "if the release has damaged the data, run `swarm stack rollback --data {before}`"
+        );
+        return Advice::of([
+            Remedy::harmless("deploy a fix"),
+            Remedy::losing(
+                Loss::RecentWrites,
+                action,
+                "sets aside all writes since the restore point",
+            ),
+        ]);
+    }
+    // The rollback is done, has nothing to return to, or is what has failed.
+    if status.state == DeploymentState::RolledBack || deployment.is_first || deployment.is_rollback
+    {
+        let advice = format!(
+            "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
+        );
+        return advice.into();
+    }
+    let target = rollback_arguments(stack, previous::before_failure(view, deployment));
+    if status.failures.iter().any(|it| matches!(it.fault, RolloutFault::DataChanged { .. })) {
+        let advice = format!(
+            "deploy a fix; or, if the earlier image can read what the new one wrote, run `swarm stack \
+             rollback {target}`"
+        );
+        return advice.into();
+    }
+    format!("roll back with `swarm stack rollback {target}`, or deploy a fix").into()
+}
+
 /// A fault while the service that failed still has a problem. `keys` are those of the other problems.
 fn failed_deployment(
     view: &Snapshot,
@@ -380,40 +428,11 @@ fn failed_deployment(
         let failure = DeploymentFailure { fault: without_output(&it.fault), ..it.clone() };
         text += &format!("; {failure}");
     }
-    let target = || rollback_arguments(stack, previous::before_failure(view, deployment));
-    let advice = if offers_data_rollback(view, deployment) {
-        let before = rollback_arguments(stack, previous::data_before_failure(view, deployment));
-        Advice::of([
-            Remedy::harmless("deploy a fix"),
-            Remedy::losing(
-                Loss::RecentWrites,
-                format!(
-                    "if the release has damaged the data, run `swarm stack rollback --data {before}`"
-                ),
-                "sets aside all writes since the restore point",
-            ),
-        ])
-    } else if status.state == DeploymentState::RolledBack
-        || deployment.is_first
-        || deployment.is_rollback
-    {
-        format!(
-            "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
-        )
-        .into()
-    } else if status.failures.iter().any(|it| matches!(it.fault, RolloutFault::DataChanged { .. }))
-    {
-        format!(
-            "deploy a fix; or, if the earlier image can read what the new one wrote, run `swarm stack \
-             rollback {}`",
-            target()
-        ).into()
-    } else {
-        format!("roll back with `swarm stack rollback {}`, or deploy a fix", target()).into()
-    };
-    let candidates = failure.map(|it| service_key(&it.service));
-    let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);
-    let cause = candidates.find(|key| keys.contains(key));
+    let cause = failure.and_then(|failure| {
+        let key = service_key(&failure.service);
+        let update_key = format!("{key}/update");
+        [key, update_key].into_iter().find(|key| keys.contains(key))
+    });
     let is_broken = status.state != DeploymentState::RolledBack && cause.is_some();
     // Each failed revision has its own key, so that it gets its own alert.
     let key = format!("stack/{stack}/revision/{revision}");
@@ -421,7 +440,7 @@ fn failed_deployment(
         severity: if is_broken { Severity::Fault } else { Severity::Warning },
         stack: stack.to_owned(),
         since: Some(deployment.meta.wall_updated_at()),
-        advice,
+        advice: deployment_advice(view, deployment),
         cause,
         fault: failure.map(|it| it.fault.to_fault()),
         ..fault(key, ProblemKind::DeploymentFailed, stack, &text)

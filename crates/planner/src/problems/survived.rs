@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::{ClusterTime, Service};
+use swarm_types::{ClusterTime, Service, ServiceId};
 
 use super::causes::recent_switch;
 use crate::facts::required_services::needed_by;
@@ -20,75 +20,130 @@ pub(super) fn downgrade(
     statuses: &[VolumeStatus],
     all: &mut [Problem],
 ) {
-    let status = |name: &str| statuses.iter().find(|it| it.volume.name() == name);
-    let is_loss = |it: &&Problem| match it.kind {
-        ProblemKind::VolumeUnavailable => {
-            status(&it.object).is_some_and(|it| it.state == VolumeState::Lost)
-        }
-        kind => matches!(kind, ProblemKind::NodeDown | ProblemKind::Recovering),
-    };
-    let losses: BTreeSet<String> = all.iter().filter(is_loss).map(|it| it.key.clone()).collect();
-    let lost = statuses.iter().filter(|it| it.node.is_some_and(|it| view.is_down(it)));
-    let returning = lost.filter(|it| fails_over_by_itself(view, &it.volume, now));
-    let returning = returning.flat_map(|it| VolumeGroup::of(view, &it.volume).services);
-    let returning: BTreeSet<_> = returning.map(|(service, _)| service.id).collect();
-    let survives = |name: &String| {
-        view.service_by_name(name).is_some_and(|it| serves(view, it) || returning.contains(&it.id))
-    };
-    let switched = statuses.iter().filter(|it| recent_switch(&it.volume, now).is_some());
-    let switched: BTreeSet<&String> = switched.flat_map(|it| &it.services).collect();
-    let fails_over = |it: &Service| {
-        returning.contains(&it.id)
-            || switched.contains(&it.spec.annotations.name) && serves(view, it)
-    };
-    let awaits_failover = |name: &String| {
-        let service = view.service_by_name(name);
-        service.is_some_and(|it| needed_by(view, it).into_iter().any(fails_over))
-    };
+    let outlook = Outlook::new(view, now, statuses);
+    let losses = all.iter().filter(|problem| outlook.is_loss(problem));
+    let losses: BTreeSet<String> = losses.map(|problem| problem.key.clone()).collect();
+
     let mut harmful = BTreeSet::new();
     for problem in all.iter_mut().filter(|it| it.severity == Severity::Fault) {
-        let is_of_tasks =
-            matches!(problem.kind, ProblemKind::ShortOfTasks | ProblemKind::Unhealthy);
-        let service = view.service_by_name(&problem.object).filter(|_| is_of_tasks);
         // A member is also away during a drain, and while it catches up after its return.
-        let is_redundant = |it: &Service| it.spec.has_members() && serves(view, it);
-        let volume = status(&problem.object).filter(|it| {
-            problem.kind == ProblemKind::VolumeUnavailable && it.state == VolumeState::Unavailable
-        });
-        let is_of_member =
-            |name: &String| view.service_by_name(name).is_some_and(|it| is_redundant(it));
-        if service.is_some_and(|it| is_redundant(it))
-            || volume.is_some_and(|it| it.services.iter().all(is_of_member))
-        {
+        if outlook.is_of_spare_member(problem) {
             problem.severity = Severity::Warning;
             continue;
         }
-        let Some(loss) = losses.get(problem.cause.as_ref().unwrap_or(&problem.key)) else {
-            continue;
-        };
-        let is_harmless = match problem.kind {
-            ProblemKind::ShortOfTasks => survives(&problem.object),
-            ProblemKind::VolumeUnavailable => {
-                status(&problem.object).is_some_and(|it| it.services.iter().all(survives))
+        let root = problem.cause.as_ref().unwrap_or(&problem.key);
+        let Some(loss) = losses.get(root) else { continue };
+        if outlook.is_harmless(problem) {
+            problem.severity = Severity::Warning;
+        } else {
+            harmful.insert(loss);
+        }
+    }
+    // One harmful effect makes the loss itself a fault.
+    for problem in all.iter_mut().filter(|it| harmful.contains(&it.key)) {
+        problem.severity = Severity::Fault;
+    }
+}
+
+/// Knows which services serve, or soon will again.
+struct Outlook<'v> {
+    view: &'v Snapshot,
+    statuses: &'v [VolumeStatus],
+    /// The services whose volumes are on a lost node, and will fail over by themselves.
+    returning: BTreeSet<ServiceId>,
+    /// The names of the services with a volume that has just changed to another copy.
+    switched: BTreeSet<&'v String>,
+}
+
+impl<'v> Outlook<'v> {
+    fn new(view: &'v Snapshot, now: ClusterTime, statuses: &'v [VolumeStatus]) -> Self {
+        let mut returning = BTreeSet::new();
+        let mut switched = BTreeSet::new();
+        for status in statuses {
+            let is_lost = status.node.is_some_and(|node| view.is_down(node));
+            if is_lost && fails_over_by_itself(view, &status.volume, now) {
+                for (service, _) in VolumeGroup::of(view, &status.volume).services {
+                    returning.insert(service.id);
+                }
             }
-            ProblemKind::Unhealthy | ProblemKind::CrashLoop => awaits_failover(&problem.object),
-            ProblemKind::Backup => status(&problem.object)
-                .is_some_and(|it| it.volume.activity.damaged_snapshot.is_empty()),
+            if recent_switch(&status.volume, now).is_some() {
+                switched.extend(&status.services);
+            }
+        }
+        Self { view, statuses, returning, switched }
+    }
+
+    fn volume_of(&self, problem: &Problem) -> Option<&'v VolumeStatus> {
+        self.statuses.iter().find(|status| status.volume.name() == problem.object)
+    }
+
+    /// Whether the problem is the loss of a node, or of a volume's data.
+    fn is_loss(&self, problem: &Problem) -> bool {
+        match problem.kind {
+            ProblemKind::NodeDown | ProblemKind::Recovering => true,
+            ProblemKind::VolumeUnavailable => {
+                self.volume_of(problem).is_some_and(|volume| volume.state == VolumeState::Lost)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the problem concerns only members without which their services still serve.
+    fn is_of_spare_member(&self, problem: &Problem) -> bool {
+        match problem.kind {
+            ProblemKind::ShortOfTasks | ProblemKind::Unhealthy => {
+                self.has_enough_members(&problem.object)
+            }
+            ProblemKind::VolumeUnavailable => self.volume_of(problem).is_some_and(|volume| {
+                volume.state == VolumeState::Unavailable
+                    && volume.services.iter().all(|name| self.has_enough_members(name))
+            }),
+            _ => false,
+        }
+    }
+
+    fn has_enough_members(&self, name: &str) -> bool {
+        let Some(service) = self.view.service_by_name(name) else { return false };
+        service.spec.has_members() && serves(self.view, service)
+    }
+
+    /// Whether this effect of a loss needs no user to bring a service back.
+    fn is_harmless(&self, problem: &Problem) -> bool {
+        match problem.kind {
+            ProblemKind::ShortOfTasks => self.survives(&problem.object),
+            ProblemKind::VolumeUnavailable => self
+                .volume_of(problem)
+                .is_some_and(|volume| volume.services.iter().all(|name| self.survives(name))),
+            ProblemKind::Unhealthy | ProblemKind::CrashLoop => {
+                self.awaits_failover(&problem.object)
+            }
+            // The return of a node does not repair a damaged backup.
+            ProblemKind::Backup => self
+                .volume_of(problem)
+                .is_some_and(|status| status.volume.activity.damaged_snapshot.is_empty()),
             // These stop no service by themselves.
             ProblemKind::NodeDown
             | ProblemKind::History
             | ProblemKind::Standby
             | ProblemKind::DeploymentFailed => true,
             _ => false,
-        };
-        if is_harmless {
-            problem.severity = Severity::Warning;
-        } else {
-            _ = harmful.insert(loss);
         }
     }
-    for problem in all.iter_mut().filter(|it| harmful.contains(&it.key)) {
-        problem.severity = Severity::Fault;
+
+    fn survives(&self, name: &str) -> bool {
+        let Some(service) = self.view.service_by_name(name) else { return false };
+        serves(self.view, service) || self.returning.contains(&service.id)
+    }
+
+    /// Whether the service needs one that is about to fail over, or that has just done so and serves again.
+    fn awaits_failover(&self, name: &str) -> bool {
+        let Some(service) = self.view.service_by_name(name) else { return false };
+        needed_by(self.view, service).into_iter().any(|needed| {
+            if self.returning.contains(&needed.id) {
+                return true;
+            }
+            self.switched.contains(&needed.spec.annotations.name) && serves(self.view, needed)
+        })
     }
 }
 

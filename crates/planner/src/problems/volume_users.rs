@@ -142,9 +142,10 @@ pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
     for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
         for copy in &node.volumes {
             let name = &copy.name;
-            if copy.mark.is_none_or(|it| view.volume(&it.volume).is_some())
-                || view.volume_by_name(name).is_some()
-            {
+            // No cluster has marked the copy.
+            let Some(mark) = copy.mark else { continue };
+            // The state knows its volume, or another one of that name.
+            if view.volume(&mark.volume).is_some() || view.volume_by_name(name).is_some() {
                 continue;
             }
             let host = node.reference(view.namesakes(node));

@@ -50,7 +50,9 @@ pub(super) fn problems(
         let mut backup = status.backup_faults(clock);
         backup.extend(missing_repository(view, volume.name(), volume.policy()));
         // A drill saves nothing, so its backups cannot be late. But it must show damage.
-        backup.retain(|_| !view.is_drill());
+        if view.is_drill() {
+            backup.clear();
+        }
         // The damage explains any failed check, and its advice is the most complete.
         let backup = Vec::from_iter(damage(volume).into_iter().chain(backup));
         let mut standby = status.standby_faults(clock.now);
@@ -66,8 +68,12 @@ pub(super) fn problems(
         ];
         let faults = faults.into_iter().filter_map(|(it, cause)| Some(Problem { cause, ..it? }));
         all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
-        let waiting = no_second_node(view, status).or_else(|| no_standby(view, observed, status));
-        all.extend(waiting.or_else(|| no_conversion(view, status).filter(|_| standby.is_empty())));
+        let mut waiting =
+            no_second_node(view, status).or_else(|| no_standby(view, observed, status));
+        if waiting.is_none() && standby.is_empty() {
+            waiting = no_conversion(view, status);
+        }
+        all.extend(waiting);
         all.extend(long_pause(view, status));
         all.extend(failovers::problems(view, status, observed.now));
     }
@@ -96,7 +102,10 @@ pub(super) fn of_volume(
 
 /// A fault only while a service mounts the volume.
 fn unavailable(status: &VolumeStatus) -> Option<Problem> {
-    let fault = status.problem.as_ref().filter(|_| !status.services.is_empty())?;
+    if status.services.is_empty() {
+        return None;
+    }
+    let fault = status.problem.as_ref()?;
     let volume = &*status.volume;
     let problem =
         of_volume(volume, key(volume), ProblemKind::VolumeUnavailable, &fault.to_string(), "");
@@ -204,11 +213,17 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             let owner = view.volume_by_name(name).map(|it| it.id).or(mark.map(|it| it.volume));
             let Some(owner) = owner.and_then(|id| by_id.get(&id)) else { continue };
             let volume = &*owner.volume;
-            if matches!(owner.state, Conflict | Lost | Restoring)
-                || !volume.is_other_copy(owner.node, node.id, name)
+            if matches!(owner.state, Conflict | Lost | Restoring) {
+                continue;
+            }
+            // It is the current copy, or has a role such as that of the standby copy.
+            if !volume.is_other_copy(owner.node, node.id, name)
                 || volume.copy_role(node.id, name, mark).is_some()
-                || volume.old_copy(name, mark).is_some_and(|it| it.lost_writes.is_some())
             {
+                continue;
+            }
+            // The writes that a failover has left behind are a problem of their own.
+            if volume.old_copy(name, mark).is_some_and(|old| old.lost_writes.is_some()) {
                 continue;
             }
             let host = node.reference(view.namesakes(node));

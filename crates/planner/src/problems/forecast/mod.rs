@@ -117,7 +117,7 @@ impl Loss<'_> {
     /// and members that only restart are assumed to get healthy.
     fn serving<'v>(&self, view: &'v Snapshot, service: &'v Service) -> Vec<&'v Task> {
         let broken = self.broken_members(service);
-        let slot = |task: &Task| (task.slot, task.node.filter(|_| task.template.global));
+        let slot = |task: &Task| (task.slot, if task.template.global { task.node } else { None });
         let healthy = self.before.tasks_of_service(&service.id).filter(|it| it.status.is_healthy());
         let healthy: BTreeSet<_> = healthy.map(AsRef::as_ref).map(slot).collect();
         let is_healthy = |task: &Task| match &broken {
@@ -136,28 +136,11 @@ impl Loss<'_> {
     fn of_service(&self, service: &Service) -> Option<ServiceForecast> {
         let volumes = self.volumes.get(&service.id).map_or(&[][..], Vec::as_slice);
         let tasks = self.serving(self.before, service);
+        // A job, or a service that doesn't serve, has only its data to lose.
         if volumes.is_empty() && (tasks.is_empty() || service.job.is_some()) {
             return None;
         }
-        let is_hit = !volumes.is_empty() || tasks.iter().any(|it| it.node == Some(self.node));
-        let is_idle = service.job.is_none()
-            && !self.before.tasks_of_service(&service.id).any(|it| it.wanted());
-        let (effect, detail) = match (&self.after, self.failovers.get(&service.id)) {
-            _ if is_idle => (LossEffect::Unaffected, "it runs no task".to_owned()),
-            (None, _) => self.without_quorum(service, &tasks),
-            (_, Some(failover)) => failover.clone(),
-            (Some(after), _) if is_hit => {
-                let (effect, detail) = self.replacement(after, service, tasks.len());
-                match self.failover_blocker(volumes).filter(|_| !detail.is_empty()) {
-                    Some(why) => {
-                        let why = why.to_fault().without_output();
-                        (effect, format!("{detail}; no automatic failover: {why}"))
-                    }
-                    None => (effect, detail),
-                }
-            }
-            _ => (LossEffect::Unaffected, String::new()),
-        };
+        let (effect, detail) = self.effect(service, &tasks, volumes);
         let data_loss = match effect {
             LossEffect::Degraded if service.spec.has_members() => "a member's copy".to_owned(),
             LossEffect::Stops if self.members_keep_data(service, volumes) => {
@@ -170,6 +153,34 @@ impl Loss<'_> {
         let name = annotations.name.clone();
         let stack = annotations.stack().to_owned();
         Some(ServiceForecast { name, stack, effect, detail, data_loss })
+    }
+
+    /// What happens to the service, and why. `tasks` serve now, and `volumes` have their data on the node.
+    fn effect(
+        &self,
+        service: &Service,
+        tasks: &[&Task],
+        volumes: &[&Volume],
+    ) -> (LossEffect, String) {
+        if service.job.is_none() && !self.before.tasks_of_service(&service.id).any(|it| it.wanted())
+        {
+            return (LossEffect::Unaffected, "it runs no task".to_owned());
+        }
+        let Some(after) = &self.after else { return self.without_quorum(service, tasks) };
+        if let Some(failover) = self.failovers.get(&service.id) {
+            return failover.clone();
+        }
+        // The node has neither data nor a task of the service.
+        if volumes.is_empty() && tasks.iter().all(|task| task.node != Some(self.node)) {
+            return (LossEffect::Unaffected, String::new());
+        }
+        let (effect, mut detail) = self.replacement(after, service, tasks.len());
+        if !detail.is_empty()
+            && let Some(why) = self.failover_blocker(volumes)
+        {
+            detail += &format!("; no automatic failover: {}", why.to_fault().without_output());
+        }
+        (effect, detail)
     }
 
     /// True if each lost volume belongs to one member, and another member has its data on a node that is up.
@@ -191,24 +202,24 @@ impl Loss<'_> {
     }
 
     fn without_quorum(&self, service: &Service, tasks: &[&Task]) -> (LossEffect, String) {
+        let stops = |why: &str| (LossEffect::Stops, why.to_owned());
+        if tasks.iter().any(|task| task.lease().is_some()) {
+            return stops("its lease ends without a quorum");
+        }
+        // Only tasks on the lost node take connections, as the primary of a database does.
         let mut ready = tasks.iter().filter(|it| it.passes_readiness()).peekable();
-        let loses_primary = ready.peek().is_some() && ready.all(|it| it.node == Some(self.node));
+        if ready.peek().is_some() && ready.all(|task| task.node == Some(self.node)) {
+            return stops("its address does not move without a quorum");
+        }
         let left = tasks.iter().filter(|it| it.node != Some(self.node)).count();
-        let (effect, detail) = match left {
-            _ if tasks.iter().any(|it| it.lease().is_some()) => {
-                (LossEffect::Stops, "its lease ends without a quorum")
-            }
-            _ if loses_primary => (LossEffect::Stops, "its address does not move without a quorum"),
-            _ if service.spec.min_serving_tasks() > left as u64 => {
-                (LossEffect::Stops, "no task is replaced without a quorum")
-            }
-            _ if left == tasks.len() => (LossEffect::Unaffected, ""),
-            _ => (
-                LossEffect::Degraded,
-                "without a quorum, the lost tasks still get their share of the requests",
-            ),
-        };
-        (effect, detail.to_owned())
+        if service.spec.min_serving_tasks() > left as u64 {
+            return stops("no task is replaced without a quorum");
+        }
+        if left == tasks.len() {
+            return (LossEffect::Unaffected, String::new());
+        }
+        let why = "without a quorum, the lost tasks still get their share of the requests";
+        (LossEffect::Degraded, why.to_owned())
     }
 
     fn replacement(
@@ -258,17 +269,18 @@ impl Loss<'_> {
     }
 
     fn why_unreplaced(&self, after: &Snapshot, service: &Service) -> String {
-        let mut waiting =
-            after.tasks_of_service(&service.id).filter(|it| it.wanted() && !it.may_run());
-        match (self.volumes.get(&service.id).and_then(|it| it.first()), waiting.next()) {
-            _ if service.spec.mode.is_global() => "it is global".to_owned(),
-            (Some(volume), _) => format!("volume {} is there", volume.name()),
-            (None, Some(task)) => {
-                let fault = task.status.fault.iter().map(|it| it.to_fault().without_output());
-                fault.map(|it| it.with_advice()).collect()
-            }
-            (None, None) => "its restart policy starts no other task".to_owned(),
+        if service.spec.mode.is_global() {
+            return "it is global".to_owned();
         }
+        if let Some(volume) = self.volumes.get(&service.id).and_then(|it| it.first()) {
+            return format!("volume {} is there", volume.name());
+        }
+        let waiting = after.tasks_of_service(&service.id).find(|it| it.wanted() && !it.may_run());
+        let Some(task) = waiting else {
+            return "its restart policy starts no other task".to_owned();
+        };
+        let Some(fault) = &task.status.fault else { return String::new() };
+        fault.to_fault().without_output().with_advice()
     }
 
     /// The data in an image's `VOLUME` that no volume keeps. The next task starts without it.

@@ -83,7 +83,10 @@ fn report(view: &Snapshot, task: &Task) -> Option<Change> {
         desired => desired.min(TaskState::Shutdown),
     };
     let is_behind = task.may_run() && task.status.state < state && !view.is_lost(task);
-    let node = task.node.filter(|_| is_behind)?;
+    if !is_behind {
+        return None;
+    }
+    let node = task.node?;
     let session = view.node(&node)?.session.as_ref()?.id;
     let status = TaskStatus { state, ..TaskStatus::default() };
     Some(Change::ObserveTask(Box::new(ObserveTask { task: task.id, node, session, status })))
