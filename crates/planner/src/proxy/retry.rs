@@ -75,10 +75,17 @@ fn has_gap(view: &Snapshot, service: &Service) -> bool {
     let new = Vec::from_iter(tasks.filter(|it| it.is_up_to_date(service)));
     let works_nowhere = !new.iter().any(|it| it.status.is_healthy());
     let assigned = new.iter().filter(|it| it.status.state >= TaskState::Assigned);
-    assigned.filter_map(|it| it.node).any(|node| {
+    assigned.filter_map(|task| task.node).any(|node| {
         let tasks = || view.tasks_of_service_on_node(&service.id, &node);
-        let serves = tasks().any(|it| it.wanted() && it.status.is_healthy());
-        let had_proxy = tasks().any(|it| !it.is_up_to_date(service) && it.has_run());
-        !serves && (had_proxy || works_nowhere)
+        // The old or the new proxy serves there.
+        if tasks().any(|task| task.wanted() && task.status.is_healthy()) {
+            return false;
+        }
+        // No node would lose a working proxy by a rollback.
+        if works_nowhere {
+            return true;
+        }
+        // An earlier proxy has run on this node.
+        tasks().any(|task| !task.is_up_to_date(service) && task.has_run())
     })
 }

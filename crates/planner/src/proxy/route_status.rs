@@ -51,48 +51,17 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
         let issued = certificate.and_then(|it| it.issued.as_ref());
         let last_fault =
             certificate.and_then(|it| it.fault()).cloned().map(RouteFault::Certificate);
-        let attempts = certificate.and_then(|it| it.attempts.as_ref());
-        let is_retried_late =
-            attempts.is_some_and(|it| it.retry_at.is_none_or(|at| at > now.after(MAX_RETRY_WAIT)));
-        let uncertified = certificate.and_then(|it| it.valid(now)).is_none().then(|| Blocker {
-            need: RouteNeed::Certificate,
-            fault: last_fault.clone(),
-            is_stuck: is_retried_late && last_fault.is_some(),
-        });
-        let is_early = certificate.is_some_and(|it| was_checked_too_early(view, it));
-        let starting = (is_early && !is_retried_late).then_some(Blocker {
-            need: RouteNeed::Proxy,
-            fault: None,
-            is_stuck: false,
-        });
-        let port = shared.port.clone();
-        let no_port = port.as_ref().err().map(|fault| Blocker {
-            need: RouteNeed::Port,
-            fault: Some(fault.clone()),
-            is_stuck: true,
-        });
-        let idle = (!shared.runs).then(|| Blocker {
-            need: RouteNeed::Task,
-            fault: last_fault.clone(),
-            is_stuck: false,
-        });
-        let rejected = idle.clone().zip(shared.rejection.clone());
-        let rejected = rejected.map(|(idle, fault)| Blocker { fault: Some(fault), ..idle });
-        let login = shared.login.clone().filter(|_| route.redirect_to.is_none());
-        let proxy = proxy.clone().or(starting);
-        let stopped = stop_fault(service).map(|fault| Blocker {
-            need: RouteNeed::Task,
-            fault: Some(fault),
-            is_stuck: false,
-        });
-        let blocker = stopped.or(no_port).or(login).or(rejected).or(proxy).or(uncertified).or(idle);
+        let blocker = service_blocker(service, &route, shared)
+            .or_else(|| proxy.clone())
+            .or_else(|| certificate_blocker(view, certificate.map(|it| &**it), now))
+            .or_else(|| task_blocker(shared, last_fault.clone()));
 
         RouteStatus {
             address: route.address(),
             service: service.id,
             service_name: service.spec.annotations.name.clone(),
             stack: service.spec.annotations.stack().to_owned(),
-            port: port.unwrap_or_default(),
+            port: shared.port.as_ref().copied().unwrap_or_default(),
             issuer: issued.map(|it| it.source),
             expires_at: issued.map(|it| it.not_after),
             waits_for: blocker.as_ref().map(|it| it.need),
@@ -105,13 +74,61 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
     statuses.collect()
 }
 
+/// What the service itself lacks for the route. It comes before the blockers of the proxy and the certificate.
+fn service_blocker(service: &Service, route: &Route, status: &ServiceStatus) -> Option<Blocker> {
+    if let Some(fault) = stop_fault(service) {
+        return Some(Blocker { need: RouteNeed::Task, fault: Some(fault), is_stuck: false });
+    }
+    if let Err(fault) = &status.port {
+        return Some(Blocker { need: RouteNeed::Port, fault: Some(fault.clone()), is_stuck: true });
+    }
+    // A name that only redirects needs no login.
+    if route.redirect_to.is_none() && status.login.is_some() {
+        return status.login.clone();
+    }
+    let rejection = status.rejection.clone()?;
+    task_blocker(status, Some(rejection))
+}
+
+/// `None` if the service has a healthy task.
+fn task_blocker(status: &ServiceStatus, fault: Option<RouteFault>) -> Option<Blocker> {
+    if status.runs {
+        return None;
+    }
+    Some(Blocker { need: RouteNeed::Task, fault, is_stuck: false })
+}
+
+fn certificate_blocker(
+    view: &Snapshot,
+    certificate: Option<&Certificate>,
+    now: Timestamp,
+) -> Option<Blocker> {
+    let Some(certificate) = certificate else {
+        return Some(Blocker { need: RouteNeed::Certificate, fault: None, is_stuck: false });
+    };
+    let attempts = certificate.attempts.as_ref();
+    let is_retried_late =
+        attempts.is_some_and(|it| it.retry_at.is_none_or(|at| at > now.after(MAX_RETRY_WAIT)));
+    // The check has met a proxy that was starting, and the next one follows soon.
+    if !is_retried_late && was_checked_too_early(view, certificate) {
+        return Some(Blocker { need: RouteNeed::Proxy, fault: None, is_stuck: false });
+    }
+    if certificate.valid(now).is_some() {
+        return None;
+    }
+    let fault = certificate.fault().cloned().map(RouteFault::Certificate);
+    let is_stuck = is_retried_late && fault.is_some();
+    Some(Blocker { need: RouteNeed::Certificate, fault, is_stuck })
+}
+
 /// Whether the last check of a new host name ran while a proxy was starting. Its error then says nothing
 /// about DNS or firewalls.
 pub(crate) fn was_checked_too_early(view: &Snapshot, certificate: &Certificate) -> bool {
-    let attempts = certificate.attempts.as_ref().filter(|_| certificate.issued.is_none());
-    let Some(attempts) = attempts.filter(|it| it.checks > 0 && it.orders == 0) else {
+    let Some(attempts) = &certificate.attempts else { return false };
+    // The name is past its first checks, or has had none.
+    if certificate.issued.is_some() || attempts.orders > 0 || attempts.checks == 0 {
         return false;
-    };
+    }
     let tasks = view.proxy().into_iter().flat_map(|it| view.tasks_of_service(&it.id));
     let mut first = tasks.filter(|it| it.wanted() && it.replaces.is_none() && !view.is_lost(it));
     first.any(|task| {
@@ -178,7 +195,10 @@ pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<
 fn rejection(view: &Snapshot, service: &Service) -> Option<RouteFault> {
     let statuses = view.tasks_of_service(&service.id).map(|task| &task.status);
     let last = statuses.filter(|status| status.state.is_terminal()).last()?;
-    let fault = last.fault.as_ref().filter(|_| last.state == TaskState::Rejected)?;
+    if last.state != TaskState::Rejected {
+        return None;
+    }
+    let fault = last.fault.as_ref()?;
     Some(RouteFault::TaskRejected { cause: Box::new(fault.to_fault()) })
 }
 

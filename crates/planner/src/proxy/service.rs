@@ -93,9 +93,12 @@ pub(crate) fn failed_update(view: &Snapshot) -> Option<FailedUpdate<'_>> {
 ///
 /// It never decreases: during an upgrade, a manager with the previous release can become the leader again.
 fn default_version(https: &HttpsConfig, current: Option<&Service>) -> Option<Version> {
+    if !https.proxy_image.is_empty() {
+        return None;
+    }
     let recorded = current.and_then(|it| it.spec.annotations.labels.get(VERSION_LABEL));
     let recorded = recorded.and_then(|it| Version::parse(it));
-    recorded.max(Some(TRAEFIK.minimum)).filter(|_| https.proxy_image.is_empty())
+    recorded.max(Some(TRAEFIK.minimum))
 }
 
 /// Like the ingress network, it carries the requests of clients between nodes. So it is encrypted if
