@@ -36,36 +36,37 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     let mut missing =
         service.spec.depends_on.iter().filter(|it| !is_met(view, service, it)).peekable();
     missing.peek()?;
-    // A task is past its dependencies once a node has it, even before its process starts.
-    let has_passed = |task: &Task| {
-        let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
-        task.may_run() || task.has_run() || has_ended || task.status.container.is_some()
-    };
-    let started: Vec<_> =
-        view.tasks_of_service(&service.id).filter(|task| has_passed(task)).collect();
     // Only the newest task counts, because an earlier release may have had the same spec. A rollback
     // returns to a spec whose migration has already completed.
-    let newest = started.iter().max_by_key(|task| task.meta.spec_version);
+    let started = view.tasks_of_service(&service.id).filter(|task| has_passed_dependencies(task));
+    let newest = started.max_by_key(|task| task.meta.spec_version);
+    let is_first_start = newest.is_none();
     let is_rollback = service.update_state().is_some_and(UpdateState::is_rollback);
     let is_first_run = !is_rollback && !newest.is_some_and(|it| it.is_up_to_date(service));
-    // If a migration service was removed, a service that has run before does not wait for it.
-    let awaits_run = |it: &Dependency| {
-        is_first_run && (started.is_empty() || view.service_by_name(&it.service).is_some())
-    };
-    // As in Compose, a file can turn a dependency off, such as a database that production has elsewhere.
-    let has_no_replicas = |it: &Dependency| {
-        let mode = view.service_by_name(&it.service).map(|other| &other.spec.mode);
-        matches!(mode, Some(ServiceMode::Replicated { replicas: 0 }))
-    };
-    let missing = missing.find(|it| match it.condition {
-        DependencyCondition::Started | DependencyCondition::Healthy => {
-            started.is_empty() && !has_no_replicas(it)
+    let missing = missing.find(|dependency| {
+        let other = view.service_by_name(&dependency.service);
+        match dependency.condition {
+            DependencyCondition::Started | DependencyCondition::Healthy => {
+                // As in Compose, a file can turn a dependency off, such as a database that production has
+                // elsewhere.
+                let has_no_replicas = other.is_some_and(|other| {
+                    other.spec.mode == ServiceMode::Replicated { replicas: 0 }
+                });
+                is_first_start && !has_no_replicas
+            }
+            // If a migration service was removed, a service that has run before does not wait for it.
+            DependencyCondition::Completed => is_first_run && (is_first_start || other.is_some()),
         }
-        DependencyCondition::Completed => awaits_run(it),
     })?;
     let service = missing.service.clone();
     let fault = TaskFault::AwaitsDependency { service, condition: missing.condition };
     Some(UnmetDependency { service: missing.service.clone(), fault, is_of_release: false })
+}
+
+/// A task is past its dependencies once a node has it, even before its process starts.
+fn has_passed_dependencies(task: &Task) -> bool {
+    let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
+    task.may_run() || task.has_run() || has_ended || task.status.container.is_some()
 }
 
 pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
@@ -108,12 +109,12 @@ fn has_completed(view: &Snapshot, service: &Service) -> bool {
         }
     }
     let completed = slots.values().filter(|is_done| **is_done).count() as u64;
-    completed
-        >= match service.spec.mode {
-            ServiceMode::Replicated { replicas } => replicas,
-            ServiceMode::ReplicatedJob { .. } => service.completions(),
-            ServiceMode::Global | ServiceMode::GlobalJob => (slots.len() as u64).max(1),
-        }
+    let needed = match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::ReplicatedJob { .. } => service.completions(),
+        ServiceMode::Global | ServiceMode::GlobalJob => (slots.len() as u64).max(1),
+    };
+    completed >= needed
 }
 
 /// Holds a sidecar back while its primary has no task at all.

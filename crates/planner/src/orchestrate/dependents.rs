@@ -22,13 +22,17 @@ pub(super) fn restart(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &
     let view = builder.view;
     let Some(switched_at) = last_switch(view, tasks) else { return };
     for dependent in view.services_in(service.spec.annotations.stack()) {
-        let is_due = |it: &Dependency| {
-            it.restart && it.service == service.spec.annotations.name && is_met(view, dependent, it)
+        if !may_restart(dependent) {
+            continue;
+        }
+        let is_due = |dependency: &Dependency| {
+            dependency.restart
+                && dependency.service == service.spec.annotations.name
+                && is_met(view, dependent, dependency)
         };
         // A release that adds the key long after a failover must not stop all tasks at once.
-        let then = dependent.revisions.iter().rfind(|it| it.created_at <= switched_at);
-        if !may_restart(dependent) || !then.is_some_and(|it| it.spec.depends_on.iter().any(is_due))
-        {
+        let at_switch = dependent.revisions.iter().rfind(|it| it.created_at <= switched_at);
+        if !at_switch.is_some_and(|revision| revision.spec.depends_on.iter().any(is_due)) {
             continue;
         }
         for task in view.tasks_of_service(&dependent.id) {

@@ -124,6 +124,11 @@ impl<'a> DesiredService<'a> {
         self.service.is_paused()
     }
 
+    /// True while the update is paused, or waits for another service.
+    pub(super) fn update_waits(&self, builder: &PlanBuilder<'_>) -> bool {
+        self.is_paused() || builder.held_back(self.service.id).is_some()
+    }
+
     /// The state that its tasks should reach.
     pub(super) fn goal(&self) -> TaskState {
         if self.service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
@@ -137,9 +142,8 @@ impl<'a> DesiredService<'a> {
     /// True if an ended task is replaced by one with the same old spec, because the update is
     /// paused or waits for another service. Only the rollback target can get new tasks.
     pub(super) fn keeps_spec(&self, builder: &PlanBuilder<'_>, task: &Task) -> bool {
-        let waits = self.is_paused() || builder.held_back(self.service.id).is_some();
         let has_begun = task.status.state > TaskState::New;
-        waits
+        self.update_waits(builder)
             && has_begun
             && has_previous_spec(self.service, task)
             && self.is_dirty(builder, task)

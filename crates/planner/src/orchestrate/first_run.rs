@@ -61,39 +61,49 @@ fn shown_by(task: &Task, service: &Service, now: ClusterTime) -> Option<ServiceK
     // A periodic service may work for as long as it pauses.
     let pause = if is_repeated { spec.task.restart.delay } else { Duration::ZERO };
     let has_run_for = |time: Duration| task.run_time(now) >= time.max(pause);
-    let is_current = task.is_up_to_date(service) || task.template.is_rotated_in(spec);
-    let is_healthy = matches!(task.verdict, TaskVerdict::Healthy { .. });
-    match task.status.state {
-        _ if has_run_for(MAX_ONE_SHOT_RUN) => Some(ServiceKind::Server),
-        TaskState::Complete if is_current && is_repeated => Some(ServiceKind::Periodic),
-        TaskState::Complete if is_current => Some(ServiceKind::OneShot),
-        TaskState::Running if !is_current && is_healthy && has_run_for(Duration::ZERO) => {
-            Some(ServiceKind::Server)
-        }
-        _ => None,
+    if has_run_for(MAX_ONE_SHOT_RUN) {
+        return Some(ServiceKind::Server);
     }
+    if task.is_up_to_date(service) || task.template.is_rotated_in(spec) {
+        let kind = if is_repeated { ServiceKind::Periodic } else { ServiceKind::OneShot };
+        return (task.status.state == TaskState::Complete).then_some(kind);
+    }
+    // An update replaces the task while it is still up, past its monitor period.
+    let is_healthy = matches!(task.verdict, TaskVerdict::Healthy { .. });
+    let is_up = task.status.state == TaskState::Running && is_healthy && has_run_for(pause);
+    is_up.then_some(ServiceKind::Server)
 }
 
 /// The other kind, if the `tasks` contradict the first run. One case needs a long run and the other one
 /// excludes it, so the kind cannot alternate.
 fn correction(service: &Service, tasks: &[Arc<Task>], now: ClusterTime) -> Option<ServiceKind> {
     let mut long_runs = tasks.iter().filter(|task| task.run_time(now) >= MAX_ONE_SHOT_RUN);
-    match service.kind {
-        // A worker whose first version only printed its usage must still be rolled back.
-        ServiceKind::OneShot => long_runs
+    // A worker whose first version only printed its usage must still be rolled back.
+    if service.kind == ServiceKind::OneShot
+        && long_runs
             .any(|task| task.status.state == TaskState::Running && !task.is_up_to_date(service))
-            .then_some(ServiceKind::Server),
-        // An init container that was replaced halfway completes when a rollback runs it again.
-        ServiceKind::Server if !service.spec.restarts_after_success() => {
-            let rollback =
-                service.current_revision().filter(|it| it.kind == RevisionKind::Rollback)?;
-            let has_completed = tasks.iter().any(|task| {
-                task.status.state == TaskState::Complete
-                    && task.is_up_to_date(service)
-                    && task.meta.created_at >= rollback.created_at
-            });
-            (has_completed && long_runs.next().is_none()).then_some(ServiceKind::OneShot)
-        }
-        _ => None,
+    {
+        return Some(ServiceKind::Server);
     }
+    // An init container that was replaced halfway completes when a rollback runs it again.
+    if service.kind == ServiceKind::Server
+        && has_completed_in_rollback(service, tasks)
+        && long_runs.next().is_none()
+    {
+        return Some(ServiceKind::OneShot);
+    }
+    None
+}
+
+/// Whether the current revision is a rollback, and one of its tasks has completed for good.
+fn has_completed_in_rollback(service: &Service, tasks: &[Arc<Task>]) -> bool {
+    let Some(revision) = service.current_revision() else { return false };
+    if revision.kind != RevisionKind::Rollback || service.spec.restarts_after_success() {
+        return false;
+    }
+    tasks.iter().any(|task| {
+        task.status.state == TaskState::Complete
+            && task.is_up_to_date(service)
+            && task.meta.created_at >= revision.created_at
+    })
 }

@@ -87,7 +87,11 @@ fn spare_displaced<'s, 't: 's>(
     };
     let displaced = unfit.iter().flat_map(|slot| slot.wanted()).filter(|task| serves(task));
     let old = displaced.map(Task::spec_version).max();
-    let Some(old) = old.filter(|_| !desired.service.is_awaited) else { return };
+    let Some(old) = old else { return };
+    // A migration has no clients to serve.
+    if desired.service.is_awaited {
+        return;
+    }
     // A rollback returns to a lower version.
     let present = desired.service.meta.spec_version;
     let is_old = |task: &Task| task.spec_version() <= old && task.spec_version() != present;

@@ -6,6 +6,7 @@ use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
 use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Timestamp};
 
 use super::scheduled_runs;
+use crate::facts::isolation::runs_schedule;
 use crate::plan::builder::{PlanBuilder, decided_service};
 
 /// The present run, as its tasks show it.
@@ -40,19 +41,17 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
-    let runs_schedule =
-        crate::facts::isolation::runs_schedule(builder.view, &service.spec.annotations);
-    if let Some(schedule) = service.spec.schedule().filter(|_| runs_schedule) {
+    if let Some(schedule) = service.spec.schedule()
+        && runs_schedule(builder.view, &service.spec.annotations)
+    {
         let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
         if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
+            // The next run is due before this one has a result.
             if has_run && next.outcome().is_none() {
                 let outcome = if is_over { RunOutcome::Failed } else { RunOutcome::Replaced };
                 record(&mut next, outcome, wall);
             }
-            next.iteration = next.iteration.saturating_add(1);
-            next.last_execution = builder.now;
-            next.clock_ahead = builder.clock_ahead;
-            next.completions = 0;
+            begin_run(builder, &mut next);
             reason = Reason::RunDue;
         }
         if let Some(at) = schedule.next_run(&next, wall) {
@@ -65,11 +64,18 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
         builder.decide(reason, about, decided_service(service).into(), vec![change]);
         return Next::Wait;
     }
-    match job.outcome() {
-        _ if !has_run => Next::Wait,
-        Some(RunOutcome::TimedOut) => Next::Stop,
-        _ => Next::Continue,
+    // A scheduled job waits for its first run.
+    if !has_run {
+        return Next::Wait;
     }
+    if job.outcome() == Some(RunOutcome::TimedOut) { Next::Stop } else { Next::Continue }
+}
+
+fn begin_run(builder: &PlanBuilder<'_>, job: &mut JobStatus) {
+    job.iteration = job.iteration.saturating_add(1);
+    job.last_execution = builder.now;
+    job.clock_ahead = builder.clock_ahead;
+    job.completions = 0;
 }
 
 /// The result to record now. A result changes when a global job runs on a node that came later, or has returned.
@@ -81,19 +87,10 @@ fn outcome(
 ) -> Option<RunOutcome> {
     let started = match (job.outcome(), run.outcome) {
         (Some(RunOutcome::TimedOut), _) => return None,
-        (None, Some(outcome))
-        | (
-            Some(RunOutcome::Succeeded),
-            Some(outcome @ (RunOutcome::Failed | RunOutcome::Interrupted)),
-        )
-        | (
-            Some(RunOutcome::Interrupted),
-            Some(outcome @ (RunOutcome::Succeeded | RunOutcome::Failed)),
-        ) => {
-            return Some(outcome);
-        }
-        (Some(_), Some(_)) => return None,
+        (None, Some(outcome)) => return Some(outcome),
+        (Some(recorded), Some(outcome)) => return corrects(recorded, outcome).then_some(outcome),
         (None, None) => job.last_execution,
+        // The run has a result, and another node has begun its part since.
         (Some(_), None) => run.running_since?,
     };
     let deadline = started.after(service.spec.job_timeout()?);
@@ -102,6 +99,15 @@ fn outcome(
         return None;
     }
     Some(RunOutcome::TimedOut)
+}
+
+/// Whether a later `outcome` of a run replaces the `recorded` one.
+fn corrects(recorded: RunOutcome, outcome: RunOutcome) -> bool {
+    match recorded {
+        RunOutcome::Succeeded => matches!(outcome, RunOutcome::Failed | RunOutcome::Interrupted),
+        RunOutcome::Interrupted => matches!(outcome, RunOutcome::Succeeded | RunOutcome::Failed),
+        _ => false,
+    }
 }
 
 fn record(job: &mut JobStatus, outcome: RunOutcome, wall: Timestamp) {

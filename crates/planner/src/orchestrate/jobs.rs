@@ -32,21 +32,30 @@ pub(super) fn replicated(
     let (stay, rest): (Vec<_>, Vec<_>) = slots.partition(|slot| is_tried(desired, slot));
     let mut rest: BTreeMap<u64, Slot<'_>> = rest.into_iter().map(|it| (it.number, it)).collect();
     let running = stay.iter().filter(|slot| runs(builder, desired, slot)).count();
-    // Admission has checked the writers of each spec only for its own number of tasks.
-    let previous = desired.service.rollback_target();
-    let of_run = previous.filter(|it| it.spec_version == desired.template.spec_version);
-    let at_once = of_run.and_then(|it| concurrency(&it.spec)).map_or(at_once, |it| it.min(at_once));
-    let [at_once, total] = [at_once, total].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let at_once = usize::try_from(concurrency_of_run(desired, at_once)).unwrap_or(usize::MAX);
+    let total = usize::try_from(total).unwrap_or(usize::MAX);
     let left = total.saturating_sub(stay.len());
     let mut run = run(desired, &stay, running + left == 0);
     // A task on a node that is down is about to be replaced, or may still complete.
-    run.outcome = run.outcome.filter(|_| run.running_since.is_none());
+    if run.running_since.is_some() {
+        run.outcome = None;
+    }
     if !goes_on(builder, desired, run, tasks) {
         return;
     }
     let numbers = free_numbers(&stay, at_once.saturating_sub(running).min(left)).into_iter();
     let fill: Vec<_> = numbers.map(|it| rest.remove(&it).unwrap_or(Slot::new(it))).collect();
     serve(builder, desired, Slots { stay: &stay, fill: &fill, apart: &[], exchange: true });
+}
+
+/// `at_once`, or less if the run has begun with the previous spec. Admission has checked the writers of each
+/// spec only for its own number of tasks.
+fn concurrency_of_run(desired: &DesiredService<'_>, at_once: u64) -> u64 {
+    let Some(previous) = desired.service.rollback_target() else { return at_once };
+    if previous.spec_version != desired.template.spec_version {
+        return at_once;
+    }
+    concurrency(&previous.spec).map_or(at_once, |limit| limit.min(at_once))
 }
 
 /// Plans a job that needs one completed task on each suitable node. With `only`, plans only that
@@ -64,12 +73,6 @@ pub(super) fn global(
         slots.entry(node).or_insert_with(|| Slot::on(node));
     }
     builder.examined += slots.len();
-    // A scheduled run only uses nodes that existed when it was due.
-    let begun = desired.service.job.filter(|_| desired.service.waits_for_schedule());
-    let came_later = |node: &NodeId| {
-        let created = view.node(node).map(|node| node.meta.created_at);
-        begun.is_some_and(|job| created > Some(job.last_execution))
-    };
     let mut stay = vec![];
     let mut fill = vec![];
     let mut leave = vec![];
@@ -86,7 +89,7 @@ pub(super) fn global(
         match standing {
             Eligibility::Serves if stopped.is_some_and(may_retry) => fill.push(slot),
             Eligibility::Serves if is_tried(desired, &slot) => stay.push(slot),
-            Eligibility::Serves if came_later(&node) => {}
+            Eligibility::Serves if is_too_new(builder, desired, node) => {}
             Eligibility::Serves => fill.push(slot),
             Eligibility::Paused => {}
             Eligibility::Unfit | Eligibility::Out => leave.push((node, slot)),
@@ -94,12 +97,7 @@ pub(super) fn global(
         }
     }
     let mut run = run(desired, &stay, is_over && fill.is_empty());
-    // The tasks of a removed node are gone, but its work is still not done. Only a retry changes the result.
-    let was_cut_off =
-        |task: &Task| task.job_iteration == desired.iteration() && restart::was_cut_off(task);
-    is_interrupted |= desired.service.job.and_then(|job| job.outcome())
-        == Some(RunOutcome::Interrupted)
-        && !stay.iter().flat_map(|slot| &slot.tasks).any(|it| was_cut_off(it));
+    is_interrupted |= stays_interrupted(desired, &stay);
     if is_interrupted && run.is_idle && run.outcome != Some(RunOutcome::Failed) {
         run.outcome = Some(RunOutcome::Interrupted);
     }
@@ -116,6 +114,23 @@ pub(super) fn global(
         remove(builder, task, Reason::NodeInvalid, decided_service(desired.service).into());
     }
     serve(builder, desired, Slots { stay: &stay, fill: &fill, apart: &[], exchange: true });
+}
+
+/// Whether the node has joined after a scheduled run was due. Such a run doesn't use it.
+fn is_too_new(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, node: NodeId) -> bool {
+    let Some(job) = desired.service.job else { return false };
+    desired.service.waits_for_schedule()
+        && builder.view.node(&node).is_some_and(|node| node.meta.created_at > job.last_execution)
+}
+
+/// Whether the run was interrupted, and none of the `slots` has retried a task that was cut off. The tasks of a
+/// removed node are gone, but its work is still not done.
+fn stays_interrupted(desired: &DesiredService<'_>, slots: &[Slot<'_>]) -> bool {
+    if desired.service.job.and_then(|job| job.outcome()) != Some(RunOutcome::Interrupted) {
+        return false;
+    }
+    let mut tasks = slots.iter().flat_map(|slot| &slot.tasks);
+    !tasks.any(|task| task.job_iteration == desired.iteration() && restart::was_cut_off(task))
 }
 
 /// The state of the present run. `slots` are those that have a task of it.
@@ -174,8 +189,10 @@ fn is_tried(desired: &DesiredService<'_>, slot: &Slot<'_>) -> bool {
 /// The last task of the present run, if it was stopped or interrupted and the slot's work is not done.
 fn cut_off<'t>(desired: &DesiredService<'_>, slot: &Slot<'t>) -> Option<&'t Task> {
     let of_run = || slot.tasks.iter().copied().filter(|it| it.job_iteration == desired.iteration());
-    let is_open = of_run().all(|it| !it.wanted() && it.status.state != TaskState::Complete);
-    of_run().rfind(|it| !restart::was_cancelled(it)).filter(|it| is_open && !it.ended_by_itself())
+    if of_run().any(|task| task.wanted() || task.status.state == TaskState::Complete) {
+        return None;
+    }
+    of_run().rfind(|task| !restart::was_cancelled(task)).filter(|last| !last.ended_by_itself())
 }
 
 /// True if a task of the present run has not ended, and its node is up.

@@ -72,9 +72,10 @@ impl NewTask<'_> {
             earlier_starts: earlier.starts,
             is_move: self.moves_to.is_some(),
         })));
-        let waits = builder.held_back(service.id).filter(|_| self.may_wait(builder)).cloned();
-        let pending =
-            waits.map_or_else(|| allocate::pending(builder, id, template), |it| Err(Some(it)));
+        let pending = match builder.held_back(service.id).cloned() {
+            Some(fault) if self.may_wait(builder) => Err(Some(fault)),
+            _ => allocate::pending(builder, id, template),
+        };
         let is_pending = pending.is_ok();
         // A task without an address stays in state NEW, and its status names the missing part.
         changes.push(pending.unwrap_or_else(|missing| Change::ExplainTask(id, missing)));

@@ -26,8 +26,10 @@ use crate::plan::builder::PlanBuilder;
 /// changes the node afterwards wants the task to leave.
 pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: &Task) -> bool {
     let service = desired.service;
-    let node = task.node.filter(|_| task.spec_version() != service.meta.spec_version);
-    let Some(node) = node.and_then(|node| view.node(&node)) else { return false };
+    if task.spec_version() == service.meta.spec_version {
+        return false;
+    }
+    let Some(node) = task.node.and_then(|node| view.node(&node)) else { return false };
     let is_by_update = service.is_updating()
         || service.is_paused()
         || node.meta.spec_version < service.meta.spec_version;
@@ -85,11 +87,17 @@ pub(super) fn holds_job(
     if !is_paused && !is_excluded() {
         return false;
     }
-    match (has_node(view, desired), is_paused) {
-        (true, false) => return false,
-        (true, true) => _ = update::begin(builder, desired),
-        (false, false) => fail(builder, desired),
-        (false, true) => stop_drained(builder, tasks),
+    if has_node(view, desired) {
+        // A suitable node has appeared since the update failed.
+        if is_paused {
+            update::begin(builder, desired);
+        }
+        return is_paused;
+    }
+    if is_paused {
+        stop_drained(builder, tasks);
+    } else {
+        fail(builder, desired);
     }
     true
 }

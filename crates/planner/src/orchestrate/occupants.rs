@@ -33,6 +33,7 @@ impl Tenure {
         let Some(id) = task.node else { return Self::Stays };
         let Some(node) = builder.view.node(&id) else { return Self::Lost(Reason::NodeInvalid) };
         if let Some(primary) = task.primary {
+            // A sidecar that has not done its work ends with the task that it has joined.
             let is_live = builder.view.task(&primary).is_some_and(|it| sidecars::is_live(it));
             if !is_live && task.status.state != TaskState::Complete {
                 return Self::Lost(Reason::PrimaryEnded);
@@ -45,21 +46,29 @@ impl Tenure {
         if node.status.state == NodeState::Down {
             return Self::Away;
         }
+        // The node is drained, or its host shuts down.
         if node.gives_up_tasks() {
             return Self::Leaves(Reason::NodeInvalid);
         }
+        // A paused node keeps its tasks, whether or not it still suits them.
         if node.spec.availability != Availability::Active {
             return Self::Stays;
         }
+        // The node has fewer CPUs or less memory than its tasks reserve.
         if builder.is_evicted(task.id) {
             return Self::Lost(Reason::NodeUnfit);
         }
         // If the service got new constraints, an update replaces its tasks. This check is for
         // changes of a node.
         let own = &task.spec().placement.constraints;
-        let unfit = !desired.constraints.met_by(node) && !constraint::met(own, node);
-        let unfit = unfit || is_left_behind(builder.view, desired.service, task);
-        if unfit { Self::Leaves(Reason::NodeUnfit) } else { Self::Stays }
+        if !desired.constraints.met_by(node) && !constraint::met(own, node) {
+            return Self::Leaves(Reason::NodeUnfit);
+        }
+        // A user has moved the service's host folders, and no update replaces the task.
+        if is_left_behind(builder.view, desired.service, task) {
+            return Self::Leaves(Reason::NodeUnfit);
+        }
+        Self::Stays
     }
 
     /// Why the task cannot stay; `None` if it can.
@@ -107,7 +116,10 @@ impl Outgoing<'_> {
 
     /// If the node is the reason, expects that the node has not changed.
     pub(super) fn expect(&self, builder: &PlanBuilder<'_>) -> Option<Expect> {
-        self.task.node.filter(|_| self.tenure != Tenure::Stays).map(|node| builder.unchanged(node))
+        if self.tenure == Tenure::Stays {
+            return None;
+        }
+        self.task.node.map(|node| builder.unchanged(node))
     }
 }
 
@@ -141,7 +153,11 @@ impl<'t> Occupants<'t> {
         let is_tried = desired.is_mixed()
             && slot.wanted().any(|task| !desired.is_dirty(builder, task) && is_live(task));
         let fits = |task: &Task| {
-            !desired.is_dirty(builder, task) || !is_tried && desired.keeps_spec(builder, task)
+            if !desired.is_dirty(builder, task) {
+                return true;
+            }
+            // While the update waits, the old spec will do in a slot that it has not reached.
+            !is_tried && desired.keeps_spec(builder, task)
         };
         // Ignore tasks of earlier runs of a job.
         for task in slot.wanted().filter(|task| task.job_iteration == desired.iteration()) {
@@ -152,36 +168,50 @@ impl<'t> Occupants<'t> {
             } else if task.status.state.is_terminal() || matches!(tenure, Tenure::Lost(_)) {
                 all.ended.push(task);
             } else if tenure == Tenure::Stays && fits(task) {
-                match all.current {
-                    // Both suit the service, and the new one takes over when it serves.
-                    Some(other) if task.is_move && task.replaces == Some(other.id) => {
-                        all.surplus.extend(all.outgoing.take().map(|outgoing| outgoing.task));
-                        all.outgoing = Some(Outgoing { task: other, tenure });
-                        all.current = Some(task);
-                    }
-                    Some(other) if has_completed(other) || runs(other) && !runs(task) => {
-                        all.surplus.push(task);
-                    }
-                    other => {
-                        all.surplus.extend(other);
-                        all.current = Some(task);
-                    }
-                }
+                all.add_suitable(task);
             } else {
-                let outgoing = Outgoing { task, tenure };
-                match all.outgoing {
-                    Some(other) if runs(other.task) && !runs(task) => all.surplus.push(task),
-                    other => {
-                        all.surplus.extend(other.map(|other| other.task));
-                        all.outgoing = Some(outgoing);
-                    }
-                }
+                all.add_outgoing(Outgoing { task, tenure });
             }
         }
+        // A task that never served has nothing to hand over.
         if all.current.is_some() && all.outgoing.is_some_and(|it| it.is_idle()) {
-            all.surplus.extend(all.outgoing.take().map(|outgoing| outgoing.task));
+            all.dismiss_outgoing();
         }
         all
+    }
+
+    /// Adds a task that could be the current one. It is newer than those that were added before.
+    fn add_suitable(&mut self, task: &'t Task) {
+        let Some(older) = self.current else {
+            self.current = Some(task);
+            return;
+        };
+        if task.is_move && task.replaces == Some(older.id) {
+            // Both suit the service, and the new one takes over when it serves.
+            self.dismiss_outgoing();
+            self.outgoing = Some(Outgoing { task: older, tenure: Tenure::Stays });
+            self.current = Some(task);
+        } else if has_completed(older) || runs(older) && !runs(task) {
+            // The older task has got further, as when its node has returned with it.
+            self.surplus.push(task);
+        } else {
+            self.surplus.push(older);
+            self.current = Some(task);
+        }
+    }
+
+    /// Adds a task that must leave. It is newer than those that were added before.
+    fn add_outgoing(&mut self, newer: Outgoing<'t>) {
+        if self.outgoing.is_some_and(|older| runs(older.task) && !runs(newer.task)) {
+            self.surplus.push(newer.task);
+        } else {
+            self.dismiss_outgoing();
+            self.outgoing = Some(newer);
+        }
+    }
+
+    fn dismiss_outgoing(&mut self) {
+        self.surplus.extend(self.outgoing.take().map(|outgoing| outgoing.task));
     }
 }
 

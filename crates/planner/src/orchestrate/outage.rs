@@ -39,27 +39,35 @@ pub(super) fn excuses(view: &Snapshot, service: &Service, task: &Task, slot: &[&
         let reason = it.desired_reason;
         it.was_interrupted() || matches!(reason, Some(Reason::DependencyAway | Reason::NodeInvalid))
     });
-    let has_served = |it: &Task| {
-        let since = it.status.applied_at;
+    let has_served = |server: &Task| {
+        let since = server.status.applied_at;
         let has_returned = follows_outage || since > task.started_at();
         let recovers = has_returned && task.status.applied_at < since.after(RECOVERY);
-        serves(view, it) && !recovers
+        serves(view, server) && !recovers
     };
-    servers(view, service).any(|it| !view.tasks_of_service(&it.id).any(|it| has_served(it)))
+    let was_available = |dependency: &Service| {
+        view.tasks_of_service(&dependency.id).any(|server| has_served(server))
+    };
+    !servers(view, service).all(was_available)
 }
 
 /// The dependencies that should keep running.
 fn servers<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item = &'v Service> {
-    let is_done = |it: &Task| {
-        it.status.state == TaskState::Complete
-            && it.spec().restart.condition != RestartCondition::Any
-    };
     let named = service.spec.depends_on.iter();
-    let named = named.filter(|it| it.condition != DependencyCondition::Completed);
-    named.filter_map(|it| view.service_by_name(&it.service).map(AsRef::as_ref)).filter(
-        move |it: &&Service| {
-            let newest = view.tasks_of_service(&it.id).max_by_key(|it| it.meta.spec_version);
-            !it.spec.mode.is_job() && !newest.is_some_and(|it| is_done(it))
-        },
-    )
+    let named = named.filter(|dependency| dependency.condition != DependencyCondition::Completed);
+    let found =
+        named.filter_map(|dependency| view.service_by_name(&dependency.service).map(AsRef::as_ref));
+    found.filter(move |other: &&Service| keeps_running(view, other))
+}
+
+/// False for a job, and for a service whose newest task has completed for good.
+fn keeps_running(view: &Snapshot, service: &Service) -> bool {
+    if service.spec.mode.is_job() {
+        return false;
+    }
+    let newest = view.tasks_of_service(&service.id).max_by_key(|task| task.meta.spec_version);
+    newest.is_none_or(|task| {
+        task.status.state != TaskState::Complete
+            || task.spec().restart.condition == RestartCondition::Any
+    })
 }

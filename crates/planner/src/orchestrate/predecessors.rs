@@ -26,10 +26,15 @@ pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> boo
     let deployment = newest(view, task.template.service_annotations.stack());
     let entries = deployment.into_iter().flat_map(|it| &it.services);
     let services = Vec::from_iter(entries.filter_map(|it| view.service_by_name(&it.name)));
-    services.iter().any(|it| it.predecessors.contains(&removed) && is_starting(view, it))
-        && !services.iter().any(|it| is_in_the_way(view, task, it))
-        // Either the successor needs that data, or it would never see the writes.
-        && storage_of_task(view, task).is_empty()
+    if !services.iter().any(|next| next.predecessors.contains(&removed) && is_starting(view, next))
+    {
+        return false;
+    }
+    if services.iter().any(|waiting| is_in_the_way(view, task, waiting)) {
+        return false;
+    }
+    // Either the successor needs the task's data, or it would never see the writes.
+    storage_of_task(view, task).is_empty()
 }
 
 fn is_starting(view: &Snapshot, service: &Service) -> bool {

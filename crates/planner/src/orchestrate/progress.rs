@@ -68,66 +68,30 @@ pub(super) struct First {
     pub(super) waits: bool,
 }
 
-/// Computes the progress in one slot. `ends` is true if the tasks of the service must complete.
+/// Computes the progress in one slot.
 pub(super) fn progress(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     config: &UpdateConfig,
-    ends: bool,
     slot: &Slot<'_>,
     occupants: &Occupants<'_>,
 ) -> Progress {
-    // Another manager may have accepted the rollback, with a clock ahead of the leader's.
-    let written = desired.service.meta.updated_at;
-    let began = |status: &UpdateStatus| status.started_at.unwrap_or_default().min(written);
-    let started = desired.service.update_status().map(began);
-    let first = started.and_then(|since| {
-        let task = first(builder, desired, slot, since)?;
-        // The deadline does not apply to a task that waits for another service.
-        let may_be_late = task.wanted() && builder.held_back(desired.service.id).is_none();
-        let limit = deadline(builder.view, task).filter(|_| may_be_late);
-        let missed = limit.filter(|at| *at <= builder.now);
-        if let Some(at) = limit.filter(|_| missed.is_none()) {
-            builder.wake(desired.service.id, at);
-        }
-        // If no old task was serving, a task that could not start yet is not a failure.
-        let fails_probe = task.fails_probe();
-        let in_vain = missed.is_some() && (fails_probe || took_over(builder, desired, slot));
-        if ends && let Some(last) = slot.newest() {
-            return Some(run(builder, desired.service, slot, last));
-        }
-        let failed = in_vain || task.verdict.is_failed();
-        let arrived = arrived(task).or(missed);
-        let is_good = desired.is_good(task);
-        let waits = missed.is_some() && !fails_probe;
-        Some(First { task: task.id, arrived, failed, is_good, waits })
-    });
-    let is_exhausted = slot.wanted().next().is_none();
-    let mut old = slot.wanted().chain(slot.newest().filter(|_| is_exhausted));
-    let old = old.any(|task| desired.is_dirty(builder, task));
-    let is_tried = slot.wanted().any(|task| !desired.is_dirty(builder, task));
-    let dirty = old && first.is_none() && !is_tried;
-    let due = if ends && occupants.outgoing.is_some_and(|old| must_finish(builder, desired, old)) {
-        Due::No
-    } else {
-        due(builder, desired, slot, occupants, dirty)
-    };
+    let first = judge_first(builder, desired, slot);
+    let dirty = first.is_none() && has_only_dirty_tasks(builder, desired, slot);
+    let due = due(builder, desired, slot, occupants, dirty);
     // If the new task's node is drained before the task has run, the slot still has no serving task.
-    let unserved = occupants.outgoing.filter(|it| due == Due::AtOnce && it.is_idle());
-    let is_unserved = unserved.is_some_and(|it| last_served(builder, slot, it.task).is_some());
+    let is_unserved = due == Due::AtOnce
+        && occupants
+            .outgoing
+            .is_some_and(|old| old.is_idle() && last_served(builder, slot, old.task).is_some());
     let busy = is_unserved || is_busy(builder, desired, slot, occupants);
-    let watched = busy
-        && occupants.current.is_some_and(|new| {
-            new.status.is_healthy()
-                && !desired.is_good(new)
-                && !awaits_sidecars(builder, desired.service, new)
-        });
+    let watched = busy && occupants.current.is_some_and(|new| is_watched(builder, desired, new));
     Progress {
         dirty,
         due,
         busy: busy || delays_catch_up(builder, desired, config, slot, occupants),
         watched,
-        paired: occupants.current.is_some() && occupants.outgoing.is_some_and(|it| it.serves()),
+        paired: occupants.current.is_some() && occupants.outgoing.is_some_and(|old| old.serves()),
         first,
         rank: (
             slot.wanted().any(|task| task.passes_readiness()),
@@ -135,6 +99,74 @@ pub(super) fn progress(
             slot.number,
         ),
     }
+}
+
+/// How the update's first new task in the slot has fared; `None` if there is no such task.
+fn judge_first(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    slot: &Slot<'_>,
+) -> Option<First> {
+    let service = desired.service;
+    let started_at = service.update_status()?.started_at.unwrap_or_default();
+    // Another manager may have accepted the rollback, with a clock ahead of the leader's.
+    let since = started_at.min(service.meta.updated_at);
+    let task = first(builder, desired, slot, since)?;
+    let missed = missed_deadline(builder, service, task);
+    // A migration is judged by the result of its last attempt.
+    if service.is_awaited
+        && let Some(last) = slot.newest()
+    {
+        return Some(run(builder, service, slot, last));
+    }
+    let fails_probe = task.fails_probe();
+    // If no old task was serving, a task that could not start yet is not a failure.
+    let is_too_late = missed.is_some() && (fails_probe || took_over(builder, desired, slot));
+    Some(First {
+        task: task.id,
+        arrived: arrived(task).or(missed),
+        failed: is_too_late || task.verdict.is_failed(),
+        is_good: desired.is_good(task),
+        waits: missed.is_some() && !fails_probe,
+    })
+}
+
+/// The task's [`deadline`], if it has passed. If it lies ahead, the service is planned again then.
+fn missed_deadline(
+    builder: &mut PlanBuilder<'_>,
+    service: &Service,
+    task: &Task,
+) -> Option<ClusterTime> {
+    // The deadline does not apply to a task that was stopped, or that waits for another service.
+    if !task.wanted() || builder.held_back(service.id).is_some() {
+        return None;
+    }
+    let limit = deadline(builder.view, task)?;
+    if limit > builder.now {
+        builder.wake(service.id, limit);
+        return None;
+    }
+    Some(limit)
+}
+
+/// Whether all tasks that should run in the slot are dirty.
+fn has_only_dirty_tasks(
+    builder: &PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    slot: &Slot<'_>,
+) -> bool {
+    // The restart policy has given the slot up, so its last task shows which spec it had.
+    if slot.wanted().next().is_none() {
+        return slot.newest().is_some_and(|last| desired.is_dirty(builder, last));
+    }
+    slot.wanted().all(|task| desired.is_dirty(builder, task))
+}
+
+/// Whether a new task serves, with its sidecars, and only has to pass its monitor period.
+fn is_watched(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, new: &Task) -> bool {
+    new.status.is_healthy()
+        && !desired.is_good(new)
+        && !awaits_sidecars(builder, desired.service, new)
 }
 
 /// True while the slot restarts a failed task of the present spec, and no old task serves there. A completed
@@ -146,18 +178,21 @@ fn delays_catch_up(
     slot: &Slot<'_>,
     occupants: &Occupants<'_>,
 ) -> bool {
-    let applies = desired.catches_up()
-        && config.failure_action != FailureAction::Continue
-        && occupants.outgoing.is_none()
-        && slot.tasks.iter().any(|it| it.has_failed() && !desired.is_dirty(builder, it));
-    if !applies {
+    if !desired.catches_up() || config.failure_action == FailureAction::Continue {
         return false;
     }
-    let now = builder.now;
-    let Some(new) = occupants.current else {
-        return occupants.ended.iter().any(|it| restart::allowed(it, &slot.tasks, now, false));
-    };
-    !desired.is_good(new)
+    // The old task is still there, so the usual limits of a replacement apply.
+    if occupants.outgoing.is_some() {
+        return false;
+    }
+    if !slot.tasks.iter().any(|task| task.has_failed() && !desired.is_dirty(builder, task)) {
+        return false;
+    }
+    let may_restart = |task: &Task| restart::allowed(task, &slot.tasks, builder.now, false);
+    match occupants.current {
+        Some(new) => !desired.is_good(new),
+        None => occupants.ended.iter().copied().any(may_restart),
+    }
 }
 
 /// Defers the replacement of ready tasks while a task that is not ready is about to be replaced.
@@ -172,13 +207,8 @@ pub(super) fn defer_ready(slots: &mut [Progress], occupants: &[Occupants<'_>]) {
     if !has_earlier {
         return;
     }
-    let is_prepared =
-        |new: &Task| new.desired == TaskState::Ready && new.status.state == TaskState::Ready;
-    for (slot, all) in slots.iter_mut().zip(occupants) {
-        let can_wait = all
-            .outgoing
-            .is_some_and(|old| old.tenure == Tenure::Stays && old.task.passes_readiness());
-        if can_wait && slot.due != Due::AtOnce && all.current.is_none_or(is_prepared) {
+    for (slot, tasks) in slots.iter_mut().zip(occupants) {
+        if slot.due != Due::AtOnce && can_defer(tasks) {
             slot.due = Due::No;
             slot.busy = false;
             slot.paired = false;
@@ -186,27 +216,35 @@ pub(super) fn defer_ready(slots: &mut [Progress], occupants: &[Occupants<'_>]) {
     }
 }
 
+/// Whether the slot's old task is ready, and its replacement can still wait.
+fn can_defer(occupants: &Occupants<'_>) -> bool {
+    let Some(old) = occupants.outgoing else { return false };
+    if old.tenure != Tenure::Stays || !old.task.passes_readiness() {
+        return false;
+    }
+    // A successor that is prepared, and has no order to start, can stay as it is.
+    let is_prepared =
+        |new: &Task| new.desired == TaskState::Ready && new.status.state == TaskState::Ready;
+    occupants.current.is_none_or(is_prepared)
+}
+
 /// Progress of a task that must complete. It is repeated as often as its restart policy allows. It
 /// has arrived when it has succeeded, or when no attempt is left.
 fn run(builder: &PlanBuilder<'_>, service: &Service, slot: &Slot<'_>, last: &Task) -> First {
     // The newest task may wait for its next run.
-    let completed = |it: &&&Task| {
-        it.status.state == TaskState::Complete && it.spec_version() == last.spec_version()
-    };
-    let done = slot.tasks.iter().find(completed).copied();
-    let has_succeeded = done.is_some();
+    let completed = slot.tasks.iter().find(|task| {
+        task.status.state == TaskState::Complete && task.spec_version() == last.spec_version()
+    });
+    let open = First { task: last.id, arrived: None, failed: false, is_good: false, waits: false };
+    if let Some(completed) = completed {
+        return First { arrived: Some(completed.status.applied_at), ..open };
+    }
     let has_ended = last.was_interrupted()
         || last.ended_by_itself() && !outage::may_excuse(builder.view, service, last);
-    let is_over =
-        has_succeeded || has_ended && !restart::allowed(last, &slot.tasks, builder.now, false);
-    let arrived = is_over.then_some(done.unwrap_or(last).status.applied_at);
-    First {
-        task: last.id,
-        arrived,
-        failed: is_over && !has_succeeded,
-        is_good: false,
-        waits: false,
+    if has_ended && !restart::allowed(last, &slot.tasks, builder.now, false) {
+        return First { arrived: Some(last.status.applied_at), failed: true, ..open };
     }
+    open
 }
 
 /// A migration is not moved: it may have started, and on a node that is down it may still run.
@@ -223,30 +261,53 @@ fn due(
     occupants: &Occupants<'_>,
     dirty: bool,
 ) -> Due {
+    if desired.service.is_awaited
+        && occupants.outgoing.is_some_and(|old| must_finish(builder, desired, old))
+    {
+        return Due::No;
+    }
     let is_urgent = occupants.outgoing.is_some_and(|old| host_stops(builder, old.task));
+    // The slot has its new task, or an ended task is dealt with first.
     if occupants.current.is_some() || !occupants.ended.is_empty() {
         return if is_urgent { Due::AtOnce } else { Due::No };
     }
-    let waits = desired.is_paused() || builder.held_back(desired.service.id).is_some();
     let Some(old) = occupants.outgoing else {
-        return if dirty && !waits { Due::InTurn } else { Due::No };
+        // The restart policy has given the slot up, and a new spec gets another try.
+        return if dirty && !desired.update_waits(builder) { Due::InTurn } else { Due::No };
     };
-    // The restart policy only limits tasks with the same spec, so it does not apply to an update.
+    if !may_replace(builder, desired, slot, old, dirty) {
+        return Due::No;
+    }
+    // The task has no clients to lose, or it is about to lose them anyway.
+    if old.tenure == Tenure::Away || old.is_idle() || is_urgent {
+        return Due::AtOnce;
+    }
+    Due::InTurn
+}
+
+/// Whether an outgoing task may get a successor now. `dirty` is [`Progress::dirty`].
+fn may_replace(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    slot: &Slot<'_>,
+    old: Outgoing<'_>,
+    dirty: bool,
+) -> bool {
+    let waits = desired.update_waits(builder);
     let is_updated = !waits && desired.is_dirty(builder, old.task);
-    let may_move = is_updated || restart::allowed(old.task, &slot.tasks, builder.now, true);
     // The spec may have failed in this slot before the update.
-    let may_try = is_updated && dirty || may_try_again(builder, desired, slot, old);
+    let is_first_try = is_updated && dirty;
+    if !is_first_try && !may_try_again(builder, desired, slot, old) {
+        return false;
+    }
     match old.tenure {
-        Tenure::Stays if waits && old.task.status.state > TaskState::New => Due::No,
-        Tenure::Away if !may_move => Due::No,
+        // An update that waits leaves the tasks alone that have begun to start.
+        Tenure::Stays if waits && old.task.status.state > TaskState::New => false,
         // Its own replacement would leave the old primary without a sidecar just when that one stops.
-        Tenure::Stays if old.serves() && is_replaced_with_primary(builder.view, old.task) => {
-            Due::No
-        }
-        _ if !may_try => Due::No,
-        Tenure::Away => Due::AtOnce,
-        _ if old.is_idle() || is_urgent => Due::AtOnce,
-        _ => Due::InTurn,
+        Tenure::Stays => !(old.serves() && is_replaced_with_primary(builder.view, old.task)),
+        // The restart policy only limits tasks with the same spec, so it does not apply to an update.
+        Tenure::Away => is_updated || restart::allowed(old.task, &slot.tasks, builder.now, true),
+        Tenure::Leaves(_) | Tenure::Lost(_) => true,
     }
 }
 
@@ -264,9 +325,9 @@ fn may_try_again(
     old: Outgoing<'_>,
 ) -> bool {
     let keeps_spec = desired.keeps_spec(builder, old.task);
-    let failed = |it: &&Task| {
-        let is_alike = desired.is_dirty(builder, it) == keeps_spec;
-        it.id != old.task.id && it.ended_by_itself() && is_alike
+    let failed = |task: &&Task| {
+        let has_successors_spec = desired.is_dirty(builder, task) == keeps_spec;
+        task.id != old.task.id && task.ended_by_itself() && has_successors_spec
     };
     let Some(last) = slot.newest().filter(failed) else { return true };
     let delay = if last.template.is_proxy() {
@@ -304,12 +365,16 @@ pub(super) fn is_busy(
         Some(old) => old.serves().then_some(old.task),
         None => last_served(builder, slot, new),
     };
+    // No task served before, so the new one interrupts nothing.
     let Some(old) = old else { return false };
     // A task that must leave does not wait for a successor without a node.
-    let is_homeless = new.status.state < TaskState::Assigned && new.status.fault.is_some();
+    let finds_no_node = new.status.state < TaskState::Assigned && new.status.fault.is_some();
+    if finds_no_node && occupants.outgoing.is_some_and(|outgoing| outgoing.has_to_leave()) {
+        return false;
+    }
+    // A task that has missed its deadline no longer holds the other slots up.
     let limit = deadline(builder.view, new);
-    let missed = limit.is_some_and(|at| at <= builder.now);
-    if missed || is_homeless && occupants.outgoing.is_some_and(|it| it.has_to_leave()) {
+    if limit.is_some_and(|at| at <= builder.now) {
         return false;
     }
     if desired.can_take_over(builder, new, old) {
@@ -317,7 +382,9 @@ pub(super) fn is_busy(
         return occupants.outgoing.is_some() || awaits_sidecars(builder, desired.service, new);
     }
     // The slot stays busy until the new task is good or misses its deadline.
-    limit.into_iter().for_each(|at| builder.wake(desired.service.id, at));
+    if let Some(at) = limit {
+        builder.wake(desired.service.id, at);
+    }
     true
 }
 
@@ -408,11 +475,14 @@ fn awaits_sidecars(builder: &mut PlanBuilder<'_>, service: &Service, task: &Task
         return false;
     }
     let is_starting = |sidecar: &Service| {
+        if sidecar.spec.mode.is_job() {
+            return false;
+        }
+        let is_beside = |other: &Task| !other.template.global || other.node == task.node;
+        let serves = |other: &Task| other.status.is_healthy() && other.primary == Some(task.id);
         let tasks = view.tasks_in_slot(&sidecar.id, task.slot);
-        let tasks = tasks.filter(|it| it.wanted() && (!it.template.global || it.node == task.node));
-        let tasks: Vec<_> = tasks.collect();
-        let serves = |it: &Task| it.status.is_healthy() && it.primary == Some(task.id);
-        !sidecar.spec.mode.is_job() && !tasks.is_empty() && !tasks.iter().any(|it| serves(it))
+        let tasks: Vec<_> = tasks.filter(|other| other.wanted() && is_beside(other)).collect();
+        !tasks.is_empty() && !tasks.iter().any(|other| serves(other))
     };
     let waits = sidecars_of(view, &service.spec).into_iter().any(is_starting);
     if waits {

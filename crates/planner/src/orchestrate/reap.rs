@@ -42,7 +42,9 @@ pub(crate) fn service(builder: &mut PlanBuilder<'_>, tasks: &mut Vec<Arc<Task>>)
         dropped.extend(reap_slot(builder, slot, retained));
         // Keep the newest task in the list even when this plan removes it: its replacement refers
         // to it, so the slot waits for the next plan.
-        slot.last().map(|newest| dropped.remove(&newest.id));
+        if let Some(newest) = slot.last() {
+            dropped.remove(&newest.id);
+        }
     }
     tasks.retain(|task| !dropped.contains(&task.id));
 }
@@ -68,7 +70,10 @@ fn wake_to_orphan(builder: &mut PlanBuilder<'_>, task: &Task) {
 /// so. Every change of the node by a manager or user restarts this time. A task whose fixed address is
 /// needed elsewhere ends at once.
 fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
-    let node = task.node.filter(|_| task.may_run()).and_then(|node| builder.view.node(&node))?;
+    if !task.may_run() {
+        return None;
+    }
+    let node = builder.view.node(&task.node?)?;
     if node.status.state != NodeState::Down {
         return None;
     }

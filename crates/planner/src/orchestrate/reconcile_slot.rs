@@ -45,28 +45,18 @@ pub(super) fn reconcile(
     }
     let Occupants { current, outgoing, surplus, ended } = occupants;
     if !surplus.is_empty() {
-        let are_held = surplus.iter().all(|task| task.desired == TaskState::Ready);
-        let due = current
-            .filter(|_| are_held)
-            .and_then(|task| report_due(builder.view, task, builder.now));
-        if let Some(due) = due {
-            return builder.wake(desired.service.id, due);
-        }
-        // Each of these tasks is stopped by a separate group, so a new task must wait until all
-        // groups are applied.
-        for task in surplus {
-            stop(builder, task, Reason::Superseded, Vec::new());
-        }
-        return;
+        return stop_surplus(builder, desired, occupants);
     }
     let is_held = current.is_some() || outgoing.is_some();
     replace_ended(builder, desired, slot, ended, is_held || turn == Turn::Never);
     match (*current, *outgoing) {
         (Some(new), Some(old)) => take_over(builder, desired, slot, new, old, turn),
+        // The task is prepared, and waits for its restart delay or for the end of its predecessor.
         (Some(new), None) if new.desired == TaskState::Ready => {
             start(builder, desired, slot, new, None);
         }
         (None, Some(old)) if turn == Turn::Begin => exchange(builder, desired, slot, old),
+        // The task became outdated before it started. It serves until the slot's turn.
         (None, Some(old))
             if old.task.desired == TaskState::Ready && old.tenure == Tenure::Stays =>
         {
@@ -77,11 +67,33 @@ pub(super) fn reconcile(
         (None, Some(old)) if old.tenure == Tenure::Away && old.is_idle() && turn == Turn::Never => {
             stop(builder, old.task, Reason::NodeInvalid, old.expect(builder).into_iter().collect());
         }
+        // The restart policy has given the slot up, and an update tries it again.
         (None, None) if ended.is_empty() && turn == Turn::Begin => {
             let new_task = NewTask { desired, slot, again: None, beside: None, moves_to: None };
             new_task.plan(builder, Reason::Updated, ClusterTime::default(), Vec::new(), Vec::new());
         }
         _ => {}
+    }
+}
+
+/// Stops the surplus tasks of a slot.
+fn stop_surplus(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    occupants: &Occupants<'_>,
+) {
+    // A node that has just returned may yet report that its task has ended, so prepared successors stay.
+    let are_only_prepared = occupants.surplus.iter().all(|task| task.desired == TaskState::Ready);
+    if are_only_prepared
+        && let Some(current) = occupants.current
+        && let Some(due) = report_due(builder.view, current, builder.now)
+    {
+        return builder.wake(desired.service.id, due);
+    }
+    // Each of these tasks is stopped by a separate group, so a new task must wait until all
+    // groups are applied.
+    for task in &occupants.surplus {
+        stop(builder, task, Reason::Superseded, Vec::new());
     }
 }
 
@@ -102,6 +114,7 @@ fn take_over(
         desired.can_take_over(builder, new, old.task)
     };
     let progress = if is_good { New::Good } else { succession::progress(new) };
+    // The update has paused, so a replacement that is not finished is called off.
     if old.tenure == Tenure::Stays && desired.is_paused() && progress < New::Good {
         return stop(builder, new, Reason::Paused, Vec::new());
     }
@@ -109,6 +122,7 @@ fn take_over(
     if new.desired == TaskState::Ready && delay_ends > now {
         return builder.wake(service, delay_ends);
     }
+    // The new task gets its fixed address only after the old one has released it.
     let needs_address = crate::allocate::awaits_address(new, old.task)
         && old.tenure != Tenure::Away
         && has_node(builder.view, new.spec());
@@ -122,58 +136,90 @@ fn take_over(
         // Until the slot's turn, the old task keeps serving.
         Step::StopOld if turn == Turn::Wait && old.serves() && progress < New::Good => {}
         Step::StopOld => leave(builder, new, old),
-        Step::Wait => {
-            // A task that could stay does not wait for a node without room.
-            let is_move = new.is_move && old.tenure == Tenure::Stays;
-            let cancel_at = succession::deadline(builder.view, new).filter(|_| is_move);
-            if cancel_at.is_some_and(|at| at <= now) {
-                return stop(builder, new, Reason::Superseded, Vec::new());
-            }
-            let waits = progress > New::Unplaced && old.outlasts_failures(builder);
-            let given_up =
-                succession::departure(builder.view, new).filter(|_| old.has_to_leave() && !waits);
-            if given_up.is_some_and(|at| at <= now) {
-                return leave(builder, new, old);
-            }
-            given_up.into_iter().chain(cancel_at).for_each(|at| builder.wake(service, at));
-        }
+        Step::Wait => limit_wait(builder, desired, new, old, progress),
     }
 }
 
-/// The order of stopping and starting. The new task only starts first if the old one serves. On the
-/// same node, it also needs enough resources for both, and they must not write to the same volume.
+/// Ends the wait of `old` for its successor if the time is up. Otherwise requests a plan at that time.
+fn limit_wait(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    new: &Task,
+    old: Outgoing<'_>,
+    progress: New,
+) {
+    // A task that could stay does not wait for a node without room.
+    if new.is_move && old.tenure == Tenure::Stays {
+        match succession::deadline(builder.view, new) {
+            Some(at) if at <= builder.now => stop(builder, new, Reason::Superseded, Vec::new()),
+            Some(at) => builder.wake(desired.service.id, at),
+            None => {}
+        }
+        return;
+    }
+    if !old.has_to_leave() {
+        return;
+    }
+    // The successor has a node, so the old task serves on while that node tries to start it.
+    if progress > New::Unplaced && old.outlasts_failures(builder) {
+        return;
+    }
+    match succession::departure(builder.view, new) {
+        Some(at) if at <= builder.now => leave(builder, new, old),
+        Some(at) => builder.wake(desired.service.id, at),
+        None => {}
+    }
+}
+
+/// The order of stopping and starting.
 fn order(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     new: &Task,
     old: Outgoing<'_>,
 ) -> UpdateOrder {
-    let shares = new.desired == TaskState::Ready && new.node.is_some() && new.node == old.task.node;
-    match desired.order() {
-        _ if old.tenure == Tenure::Away => UpdateOrder::StopFirst,
-        _ if writes_same_copy(builder.view, new, old.task) => UpdateOrder::StopFirst,
-        // The sidecars of a slot can serve only one of the two tasks.
-        _ if sidecars::has_sidecars(builder.view, desired.service) => UpdateOrder::StopFirst,
-        _ if new.is_move => UpdateOrder::StartFirst,
-        UpdateOrder::StartFirst if shares && !schedule::has_capacity(builder, new) => {
-            UpdateOrder::StopFirst
-        }
-        // The order has changed since the new task was started, and that task is not prepared yet.
-        _ if new.desired > TaskState::Ready && new.status.state < TaskState::Ready => {
-            UpdateOrder::StartFirst
-        }
-        order => order,
+    // A task on a node that is down serves no client.
+    if old.tenure == Tenure::Away {
+        return UpdateOrder::StopFirst;
     }
+    // Two tasks must not write to the same volume.
+    if writes_same_copy(builder.view, new, old.task) {
+        return UpdateOrder::StopFirst;
+    }
+    // The sidecars of a slot can serve only one of the two tasks.
+    if sidecars::has_sidecars(builder.view, desired.service) {
+        return UpdateOrder::StopFirst;
+    }
+    // The old task could stay, so its move must not interrupt the service.
+    if new.is_move {
+        return UpdateOrder::StartFirst;
+    }
+    let configured = desired.order();
+    // Both tasks are on one node, which has no room for both.
+    let shares_node =
+        new.desired == TaskState::Ready && new.node.is_some() && new.node == old.task.node;
+    if configured == UpdateOrder::StartFirst && shares_node && !schedule::has_capacity(builder, new)
+    {
+        return UpdateOrder::StopFirst;
+    }
+    // The order has changed since the new task was started, and that task is not prepared yet.
+    if new.desired > TaskState::Ready && new.status.state < TaskState::Ready {
+        return UpdateOrder::StartFirst;
+    }
+    configured
 }
 
 /// Stops the old task, if the new one has not changed since.
 fn leave(builder: &mut PlanBuilder<'_>, new: &Task, old: Outgoing<'_>) {
     let stays = if new.is_move { Reason::Uneven } else { Reason::Updated };
     let reason = old.tenure.reason().unwrap_or(stays);
-    let unchanged =
-        Expect { object: ObjectId::Task(new.id), what: Expected::Version(new.meta.version) };
-    let expect = old.expect(builder).into_iter().chain([unchanged]).collect();
+    let expect = old.expect(builder).into_iter().chain([unchanged_task(new)]).collect();
     stop(builder, old.task, reason, expect);
+}
+
+/// Expects that neither a decision nor a report has changed the task.
+fn unchanged_task(task: &Task) -> Expect {
+    Expect { object: ObjectId::Task(task.id), what: Expected::Version(task.meta.version) }
 }
 
 /// Starts to replace a task by creating its successor.
@@ -187,6 +233,7 @@ fn exchange(
     let node = old.expect(builder);
     let again = Some(old.task).filter(|task| desired.keeps_spec(builder, task));
     let is_dirty = again.is_none() && desired.is_dirty(builder, old.task);
+    // The successor would have the same spec, and the restart policy forbids that.
     if !is_dirty && !restart::allowed(old.task, &slot.tasks, builder.now, true) {
         return stop(builder, old.task, reason, node.into_iter().collect());
     }
@@ -196,23 +243,19 @@ fn exchange(
     } else {
         restart_delay::delay_ends(old.task, &slot.tasks, builder.now)
     };
-    // The old task may have started to serve since.
-    let idle = Expect {
-        object: ObjectId::Task(old.task.id),
-        what: Expected::Version(old.task.meta.version),
-    };
     // An outgoing task that cannot wait stops after its first successor has failed.
     let newest = slot.newest().filter(|task| task.id != old.task.id);
     let is_urgent = old.has_to_leave() && !old.outlasts_failures(builder);
-    let in_vain = is_urgent && newest.is_some_and(Task::ended_by_itself);
-    let (beside, unchanged, changes) = if old.is_idle() || in_vain {
-        (None, idle, vec![end(old.task, reason)])
-    } else {
-        (Some(old.task), decided_task(old.task), Vec::new())
-    };
-    let expect = [unchanged].into_iter().chain(node).collect();
-    let new_task = NewTask { desired, slot, again, beside, moves_to: None };
-    new_task.plan(builder, reason, start_after, expect, changes);
+    let has_waited_in_vain = is_urgent && newest.is_some_and(Task::ended_by_itself);
+    if old.is_idle() || has_waited_in_vain {
+        // The old task may have started to serve since.
+        let expect = [unchanged_task(old.task)].into_iter().chain(node).collect();
+        let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
+        return new_task.plan(builder, reason, start_after, expect, vec![end(old.task, reason)]);
+    }
+    let expect = [decided_task(old.task)].into_iter().chain(node).collect();
+    let new_task = NewTask { desired, slot, again, beside: Some(old.task), moves_to: None };
+    new_task.plan(builder, reason, start_after, expect, Vec::new());
 }
 
 /// Stops ended and lost tasks. Replaces the newest of them, unless the slot `is_held` by another
@@ -231,6 +274,16 @@ fn replace_ended(
     if is_held {
         return shut_down(builder, desired, newest, None);
     }
+    restart_slot(builder, desired, slot, newest);
+}
+
+/// Replaces the `newest` ended or lost task of a slot, as far as its restart policy allows.
+fn restart_slot(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    slot: &Slot<'_>,
+    newest: &Task,
+) {
     let cause = Tenure::of(builder, desired, newest).reason();
     let lost = cause.is_some() || newest.was_interrupted();
     let delay_ends = restart_delay::delay_ends(newest, &slot.tasks, builder.now);
@@ -240,32 +293,36 @@ fn replace_ended(
         builder.wake(desired.service.id, delay_ends);
         return;
     }
-    let view = builder.view;
-    let service = desired.service;
-    let may_excuse = outage::may_excuse(view, service, newest);
-    let is_excused = may_excuse && outage::excuses(view, service, newest, &slot.tasks);
-    // A migration may have done half of its work. Only a policy that allows a retry repeats it.
-    let is_half_done = newest.was_interrupted() && service.is_awaited;
-    let replace = is_excused
-        || restart::is_unconditional(newest, cause)
-        || restart::allowed(newest, &slot.tasks, builder.now, lost && !is_half_done);
-    let notice = outage::notice_delay(view);
-    let given_up_at = newest.status.applied_at.after(notice);
-    if !replace && may_excuse && !is_over(given_up_at, notice, builder.now) {
-        return builder.wake(service.id, given_up_at);
-    }
     // If a task is lost because of its node, its replacement does not get a new restart delay, only
     // the remaining part of the old one.
     let delay = newest.spec().restart.delay;
     let start_after = if lost { delay_ends } else { builder.now.after(delay) };
-    let again = Some(*newest).filter(|task| desired.keeps_spec(builder, task));
+    let again = Some(newest).filter(|task| desired.keeps_spec(builder, task));
     let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
-    if is_excused {
+
+    let view = builder.view;
+    let service = desired.service;
+    // The task has failed while a dependency was away, so it uses no attempt.
+    let may_excuse = outage::may_excuse(view, service, newest);
+    if may_excuse && outage::excuses(view, service, newest, &slot.tasks) {
         let reason = Reason::DependencyAway;
         let expect = vec![decided_task(newest)];
         return new_task.plan(builder, reason, start_after, expect, vec![end(newest, reason)]);
     }
-    shut_down(builder, desired, newest, replace.then_some((new_task, start_after)));
+    // A migration may have done half of its work. Only a policy that allows a retry repeats it.
+    let is_half_done = newest.was_interrupted() && service.is_awaited;
+    if restart::is_unconditional(newest, cause)
+        || restart::allowed(newest, &slot.tasks, builder.now, lost && !is_half_done)
+    {
+        return shut_down(builder, desired, newest, Some((new_task, start_after)));
+    }
+    // No attempt is left, but the managers may yet notice an outage that excuses the failure.
+    let notice = outage::notice_delay(view);
+    let given_up_at = newest.status.applied_at.after(notice);
+    if may_excuse && !is_over(given_up_at, notice, builder.now) {
+        return builder.wake(service.id, given_up_at);
+    }
+    shut_down(builder, desired, newest, None);
 }
 
 /// Stops a task, and creates its replacement in the same group.
@@ -277,7 +334,7 @@ fn shut_down(
 ) {
     let lost = Tenure::of(builder, desired, task).reason();
     let cause = lost.unwrap_or(Reason::TaskEnded);
-    let node = task.node.filter(|_| lost.is_some()).map(|node| builder.unchanged(node));
+    let node = if lost.is_some() { task.node.map(|node| builder.unchanged(node)) } else { None };
     let Some((new_task, start_after)) = replacement else {
         let expect = node.into_iter().collect();
         builder.decide_on(task, Reason::NotReplaced, expect, vec![end(task, cause)]);

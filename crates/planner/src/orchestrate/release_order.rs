@@ -25,12 +25,16 @@ pub(super) fn restarting_dependency(view: &Snapshot, service: &Service) -> Optio
     let mut links = links(view, service);
     let primaries = chain(view, &service.spec);
     let is_primary = |other: &Service| primaries.iter().any(|it| it.id == other.id);
-    // The rule for migrations is stricter, and most sidecars follow their primary in each slot.
     links.retain(|(other, condition)| {
-        *condition != DependencyCondition::Completed
-            && !other.is_stopped()
-            && (!is_primary(other) || is_only_for_new_tasks(view, service))
-            && restarts_with(view, service, other)
+        // The rule for migrations is stricter, and a stopped service does not come back.
+        if *condition == DependencyCondition::Completed || other.is_stopped() {
+            return false;
+        }
+        // Most sidecars follow their primary in each slot.
+        if is_primary(other) && !is_only_for_new_tasks(view, service) {
+            return false;
+        }
+        restarts_with(view, service, other)
     });
     if links.is_empty() || !has_tasks_to_start(view, service) {
         return None;
@@ -54,12 +58,17 @@ fn is_only_for_new_tasks(view: &Snapshot, sidecar: &Service) -> bool {
     let deployment = newest(view, sidecar.spec.annotations.stack()).filter(|it| is_unfinished(it));
     let Some(deployment) = deployment else { return false };
     let Some((entry, _)) = deployment.service(&sidecar.spec.annotations.name) else { return false };
-    let was_sidecar = |it: &DeployedService| {
-        it.before.as_ref().is_some_and(|it| it.task.primary() == sidecar.spec.task.primary())
+    if entry.action == DeployAction::Keep {
+        return false;
+    }
+    if entry.is_one_shot(Some(sidecar)) {
+        return true;
+    }
+    let was_sidecar = |other: &DeployedService| {
+        other.before.as_ref().is_some_and(|spec| spec.task.primary() == sidecar.spec.task.primary())
     };
     let mut removed = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
-    entry.action != DeployAction::Keep
-        && (entry.is_one_shot(Some(sidecar)) || !was_sidecar(entry) && !removed.any(was_sidecar))
+    !was_sidecar(entry) && !removed.any(was_sidecar)
 }
 
 /// Whether a slot of a primary has only a task of its current spec to join. A sidecar cannot wait for more:
@@ -75,25 +84,32 @@ fn has_updated_slot(view: &Snapshot, primary: &Service) -> bool {
 
 /// Whether `other` has an unfinished rollout that belongs to the same change as the service's.
 fn restarts_with(view: &Snapshot, service: &Service, other: &Service) -> bool {
-    let name = &service.spec.annotations.name;
-    let deployment = newest(view, service.spec.annotations.stack()).filter(|it| {
-        let entry = it.service(name);
-        it.status.state.is_active() && entry.is_some_and(|(it, _)| it.action != DeployAction::Keep)
-    });
-    if let Some(deployment) = deployment {
+    // An active deployment changes the service.
+    if let Some(deployment) = newest(view, service.spec.annotations.stack())
+        && deployment.status.state.is_active()
+        && let Some((entry, _)) = deployment.service(&service.spec.annotations.name)
+        && entry.action != DeployAction::Keep
+    {
         return is_rolled_out_by(deployment, other);
     }
-    let written_at = |it: &Service| it.current_revision().map(|it| it.index);
-    let has_yet_to_begin = || {
-        let slots = ServiceSlots::of(view, other);
-        slots.all.iter().any(|slot| !slots.outdated(slot).is_empty())
-    };
-    written_at(service) == written_at(other)
-        && if other.is_paused() {
-            !service.is_rolling_back()
-        } else {
-            other.is_updating() || other.update_state().is_none() && has_yet_to_begin()
-        }
+    // Otherwise one log entry must have changed both, as the rotation of a secret does.
+    let written_at = |service: &Service| service.current_revision().map(|revision| revision.index);
+    if written_at(service) != written_at(other) {
+        return false;
+    }
+    // Only a rollback continues past a dependency that has failed.
+    if other.is_paused() {
+        return !service.is_rolling_back();
+    }
+    if other.is_updating() {
+        return true;
+    }
+    if other.update_state().is_some() {
+        return false;
+    }
+    // Its update has yet to begin.
+    let slots = ServiceSlots::of(view, other);
+    slots.all.iter().any(|slot| !slots.outdated(slot).is_empty())
 }
 
 /// A release doesn't continue past a failed dependency. A rollback does, so that it restores all it can.
@@ -159,22 +175,36 @@ fn would_deadlock(view: &Snapshot, service: &Service, other: &Service) -> bool {
 /// Whether a task of `waiting` finds no node or address, possibly because of what `old` holds: a port of its
 /// host, a fixed address or a reservation.
 pub(super) fn is_in_the_way(view: &Snapshot, old: &Task, waiting: &Service) -> bool {
-    let competes = |new: &Task| {
-        let has_port = old.template.endpoint.ports.iter().any(|held| {
-            let mut wanted = new.template.endpoint.ports.iter();
-            held.mode == PublishMode::Host
-                && held.published != 0
-                && wanted.any(|it| (it.protocol, it.published) == (held.protocol, held.published))
-        });
-        let mut addresses = old.spec().fixed_addresses();
-        let has_address = addresses.any(|held| new.spec().fixed_addresses().any(|it| it == held));
-        let reserves = |it: &Task| it.spec().resources.reservations != Reservations::default();
-        has_address
-            || new.status.state == TaskState::Pending
-                && (has_port || reserves(old) && reserves(new))
+    if !old.may_run() {
+        return false;
+    }
+    let is_unplaced = |task: &Task| {
+        task.wanted() && task.status.state < TaskState::Assigned && task.status.fault.is_some()
     };
-    let mut unplaced = view.tasks_of_service(&waiting.id).filter(|it| {
-        it.wanted() && it.status.state < TaskState::Assigned && it.status.fault.is_some()
-    });
-    old.may_run() && unplaced.any(|new| competes(new) && has_node(view, new.spec()))
+    let mut unplaced = view.tasks_of_service(&waiting.id).filter(|task| is_unplaced(task));
+    unplaced.any(|new| competes(old, new) && has_node(view, new.spec()))
+}
+
+/// Whether `new`, which has no node, may need something that `old` holds.
+fn competes(old: &Task, new: &Task) -> bool {
+    let mut addresses = old.spec().fixed_addresses();
+    if addresses.any(|held| new.spec().fixed_addresses().any(|wanted| wanted == held)) {
+        return true;
+    }
+    // The task has not reached the scheduler, so neither a port nor a reservation holds it up.
+    if new.status.state != TaskState::Pending {
+        return false;
+    }
+    let reserves = |task: &Task| task.spec().resources.reservations != Reservations::default();
+    holds_port(old, new) || reserves(old) && reserves(new)
+}
+
+/// Whether `old` holds a port of its host that `new` publishes.
+fn holds_port(old: &Task, new: &Task) -> bool {
+    let ports = old.template.endpoint.ports.iter();
+    let mut on_host = ports.filter(|port| port.mode == PublishMode::Host && port.published != 0);
+    on_host.any(|held| {
+        let mut wanted = new.template.endpoint.ports.iter();
+        wanted.any(|port| port.protocol == held.protocol && port.published == held.published)
+    })
 }

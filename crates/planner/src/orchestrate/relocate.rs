@@ -11,9 +11,9 @@ use crate::plan::builder::{PlanBuilder, decided_task};
 use crate::schedule::Move;
 
 /// Creates the successor on the other node.
-pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, it: &Move<'_>) {
+pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, planned: &Move<'_>) {
     let view = builder.view;
-    let Some(old) = view.task(&it.task) else { return };
+    let Some(old) = view.task(&planned.task) else { return };
     let Some(service) = old.service().and_then(|id| view.service(&id)) else { return };
     let tasks: Vec<Arc<Task>> = view.tasks_in_slot(&service.id, old.slot).cloned().collect();
     let slot =
@@ -24,8 +24,8 @@ pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, it: &Move<'_>) {
         slot: &slot,
         again: None,
         beside: Some(old),
-        moves_to: Some(it.to),
+        moves_to: Some(planned.to),
     };
-    let expect = vec![decided_task(old), builder.unchanged(it.to)];
+    let expect = vec![decided_task(old), builder.unchanged(planned.to)];
     new_task.plan(builder, Reason::Uneven, ClusterTime::default(), expect, Vec::new());
 }

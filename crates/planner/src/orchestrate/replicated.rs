@@ -47,16 +47,7 @@ pub(super) fn service(
         scale_down::choose(held, replicas)
     };
     if has_slot_volumes && paired.is_empty() {
-        // A stopped member returns in its own slot. A lower free number would mount other volumes.
-        let is_kept =
-            |slot: &&Slot<'_>| slot.newest().is_some_and(|it| it.desired < TaskState::Remove);
-        paired.extend(dead.iter().filter(is_kept).map(|slot| slot.number));
-        if stay.len() < replicas {
-            let mut current = current_slots(builder.view, desired.service);
-            current.retain(|it| !paired.contains(it) && stay.iter().all(|slot| slot.number != *it));
-            current.truncate(replicas.saturating_sub(stay.len() + paired.len()));
-            paired.extend(current);
-        }
+        paired = returning_members(builder, desired, &stay, &dead, replicas);
     }
     go.extend(unpaired);
     let mut dead: BTreeMap<u64, Slot<'_>> =
@@ -68,9 +59,12 @@ pub(super) fn service(
     let slots = Slots { stay: &stay, fill: &fill, apart: &[], exchange: go.is_empty() };
     match serve(builder, desired, slots) {
         Served::Advanced => return,
+        // The plan is full, and only new slots are left. The next plan continues with them.
         Served::Part(made) if dead.is_empty() && paired.is_empty() && !desired.is_mixed() => {
             let rest = ScaleUpCursor::rest(desired.service, replicas, &stay, &fill, made);
-            rest.into_iter().for_each(|rest| builder.fill_on(desired.service.id, rest));
+            if let Some(rest) = rest {
+                builder.fill_on(desired.service.id, rest);
+            }
         }
         Served::Part(_) | Served::Slots => {}
     }
@@ -87,6 +81,30 @@ pub(super) fn service(
     for slot in dead.into_values() {
         give_up(builder, desired, &slot, Reason::SlotUnused);
     }
+}
+
+/// The numbers of the slots whose members are stopped. Such a member returns in its own slot, because a lower
+/// free number would mount other volumes.
+fn returning_members(
+    builder: &PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    stay: &[Slot<'_>],
+    dead: &[Slot<'_>],
+    replicas: usize,
+) -> BTreeSet<u64> {
+    let is_kept =
+        |slot: &&Slot<'_>| slot.newest().is_some_and(|task| task.desired < TaskState::Remove);
+    let mut numbers: BTreeSet<u64> = dead.iter().filter(is_kept).map(|slot| slot.number).collect();
+    // A member whose tasks are gone is still known by its volumes.
+    if stay.len() < replicas {
+        let mut current = current_slots(builder.view, desired.service);
+        current.retain(|number| {
+            !numbers.contains(number) && stay.iter().all(|slot| slot.number != *number)
+        });
+        current.truncate(replicas.saturating_sub(stay.len() + numbers.len()));
+        numbers.extend(current);
+    }
+    numbers
 }
 
 /// Numbers for `count` new slots: the free ones of `paired` first, then the lowest of the others.

@@ -58,9 +58,10 @@ fn is_needed(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
         task.may_run() && !view.is_lost(task) && (task.wanted() || now < overdue_at)
     };
     let others = stopped_first(view, service).into_iter().filter_map(|id| view.service(&id));
-    others
-        .filter(|it| it.is_stopped() && view.tasks_of_service(&it.id).any(|it| runs(it)))
-        .any(|it| !stopped_first(view, it).contains(&service.id))
+    let still_runs = |other: &Service| view.tasks_of_service(&other.id).any(|task| runs(task));
+    let mut stopping = others.filter(|other| other.is_stopped() && still_runs(other));
+    // Two services that wait for each other would never stop.
+    stopping.any(|other| !stopped_first(view, other).contains(&service.id))
 }
 
 fn start_in_turn(builder: &mut PlanBuilder<'_>, service: &Service) {
@@ -96,9 +97,11 @@ pub(super) fn awaited_at_start(view: &Snapshot, service: &Service) -> Option<Unm
     });
     let Some(unmet) = unmet else {
         // A started service would bridge the release's wait with tasks of its old spec.
-        let release = newest(view, service.spec.annotations.stack());
-        let is_released = release.is_some_and(|it| it.status.state.is_active());
-        return is_released.then(|| restarting_dependency(view, service)).flatten();
+        let release = newest(view, service.spec.annotations.stack())?;
+        if !release.status.state.is_active() {
+            return None;
+        }
+        return restarting_dependency(view, service);
     };
     let name = unmet.service.clone();
     let fault = TaskFault::AwaitsDependency { service: name.clone(), condition: unmet.condition };

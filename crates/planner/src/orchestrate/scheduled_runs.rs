@@ -26,8 +26,10 @@ pub(super) fn decide(
     else {
         return is_over && std::mem::take(&mut job.queued);
     };
+    if is_over {
+        return true;
+    }
     match schedule.overlap {
-        _ if is_over => return true,
         Overlap::Replace => return true,
         Overlap::Queue if !job.queued => job.queued = true,
         Overlap::Queue | Overlap::Skip => {

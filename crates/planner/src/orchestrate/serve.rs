@@ -60,12 +60,26 @@ pub(super) fn serve(
         reconcile_slot::reconcile(builder, desired, slot, occupants, turn);
     }
     break_deadlock(builder, desired, stay);
+    fill_slots(builder, desired, stay, fill)
+}
+
+/// Creates a task in each slot of `fill`, until the plan is full.
+fn fill_slots(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    stay: &[Slot<'_>],
+    fill: &[Slot<'_>],
+) -> Served {
+    if fill.is_empty() {
+        return Served::Slots;
+    }
     // While an update is paused or waits, new slots get the same spec as the existing ones. If that would add
     // a writer they get the current spec, and wait only for what the update waits for.
-    let again =
+    let mut model =
         stay.iter().flat_map(|slot| slot.wanted()).find(|task| desired.keeps_spec(builder, task));
-    let again = again
-        .filter(|_| !fill.is_empty() && can_scale_previous_spec(builder.view, desired.service));
+    if model.is_some() && !can_scale_previous_spec(builder.view, desired.service) {
+        model = None;
+    }
     for (index, slot) in fill.iter().enumerate() {
         if slot.newest().is_some_and(|newest| builder.touched(newest.id)) {
             continue;
@@ -73,7 +87,7 @@ pub(super) fn serve(
         // A user may have restarted the last task of the slot, which then has an order to stop.
         let last = || slot.tasks.iter().rev().find(|task| desired.keeps_spec(builder, task));
         // The volumes of this slot may refuse an image that other slots keep.
-        let again = again.or_else(|| last().copied()).filter(|again| {
+        let again = model.or_else(|| last().copied()).filter(|again| {
             let mut alike =
                 slot.tasks.iter().filter(|it| it.spec_version() == again.spec_version());
             alike.all(|it| refusal(builder.view, desired.service, it).is_none())

@@ -90,10 +90,10 @@ pub(super) fn progress(task: &Task) -> New {
 pub(super) fn deadline(view: &Snapshot, task: &Task) -> Option<ClusterTime> {
     let service = view.service(&task.service()?)?;
     let since = task.status.applied_at;
+    if task.fails_probe() {
+        return Some(since.after(view.verdict_rule(service).probe_limit));
+    }
     let limit = match task.status.state {
-        _ if task.fails_probe() => {
-            return Some(since.after(view.verdict_rule(service).probe_limit));
-        }
         // The wait for a node begins when the predecessor has released the address.
         TaskState::New if task.spec().has_fixed_address() => {
             let tasks = || view.tasks_of_service(&service.id);

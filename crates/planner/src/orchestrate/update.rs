@@ -25,7 +25,7 @@ use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, TaskId, TaskSt
 use super::budget::blocked_update;
 use super::desired::DesiredService;
 use super::occupants::Occupants;
-use super::progress::{Due, Progress, defer_ready, is_busy, progress};
+use super::progress::{Due, First, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
 use crate::facts::constraint::unmet_constraints;
 use crate::facts::one_shot::is_migration;
@@ -70,13 +70,14 @@ impl Rollout {
             config.parallelism = max;
         }
         let broken = broken_slots(builder.view, desired.service, builder.now);
-        let ends = desired.service.is_awaited;
         let both = slots.iter().zip(occupants);
-        let slots = both.map(|(slot, all)| {
-            let it = progress(builder, desired, &config, ends, slot, all);
+        let slots = both.map(|(slot, tasks)| {
+            let mut state = progress(builder, desired, &config, slot, tasks);
             // A healthy member that waits for the budget must not delay the replacement of a broken member.
-            let is_urgent = broken.contains(&slot.number) && (it.paired || it.due == Due::InTurn);
-            Progress { due: if is_urgent { Due::AtOnce } else { it.due }, ..it }
+            if broken.contains(&slot.number) && (state.paired || state.due == Due::InTurn) {
+                state.due = Due::AtOnce;
+            }
+            state
         });
         let mut slots: Vec<Progress> = slots.collect();
         defer_ready(&mut slots, occupants);
@@ -95,16 +96,16 @@ impl Rollout {
         builder: &mut PlanBuilder<'_>,
         desired: &DesiredService<'_>,
     ) -> bool {
+        // A node that missed the update of a global service catches up without a new one. Otherwise a
+        // failure there would bring the previous spec back to other nodes.
+        if desired.catches_up() {
+            if self.slots.iter().any(|slot| slot.due != Due::No || slot.paired) {
+                builder.follow(desired.service.id);
+            }
+            return false;
+        }
         let dirty = self.slots.iter().any(|slot| slot.dirty);
         match desired.state() {
-            // A node that missed the update of a global service catches up without a new one. Otherwise a
-            // failure there would bring the previous spec back to other nodes.
-            _ if desired.catches_up() => {
-                if self.slots.iter().any(|slot| slot.due != Due::No || slot.paired) {
-                    builder.follow(desired.service.id);
-                }
-                false
-            }
             None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
                 dirty && begin(builder, desired)
             }
@@ -112,12 +113,24 @@ impl Rollout {
                 if let Some(task) = self.failed() {
                     return fail(builder, desired, failure_of(builder, task));
                 }
+                // Some slots have yet to get the new spec.
+                if dirty {
+                    return explain(builder, desired);
+                }
+                if self.complete(builder, desired) {
+                    return true;
+                }
                 // The last member may wait for the disruption budget with its successor prepared.
-                let may_wait = dirty || max_parallelism(builder.view, desired.service).is_some();
-                !dirty && self.complete(builder, desired) || may_wait && explain(builder, desired)
+                max_parallelism(builder.view, desired.service).is_some()
+                    && explain(builder, desired)
             }
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => false,
         }
+    }
+
+    /// The first new task of each slot that has one.
+    fn firsts(&self) -> impl Iterator<Item = &First> {
+        self.slots.iter().filter_map(|slot| slot.first.as_ref())
     }
 
     /// The last failed task, if more tasks have failed than `max_failure_ratio` allows.
@@ -125,14 +138,14 @@ impl Rollout {
         if self.config.failure_action == FailureAction::Continue {
             return None;
         }
-        let firsts = || self.slots.iter().filter_map(|slot| slot.first.as_ref());
-        let failed = || firsts().filter(|first| first.failed);
+        let failed = || self.firsts().filter(|first| first.failed);
         let untried = self.slots.iter().filter(|slot| slot.dirty).count();
-        let total = (untried + firsts().count()) as u128;
+        let total = (untried + self.firsts().count()) as u128;
         let ratio = u128::from(self.config.max_failure_millionths);
-        let too_many = failed().count() as u128 * 1_000_000 > ratio * total;
-        let last = failed().max_by_key(|first| (first.arrived, first.task));
-        last.filter(|_| too_many).map(|first| first.task)
+        if failed().count() as u128 * 1_000_000 <= ratio * total {
+            return None;
+        }
+        failed().max_by_key(|first| (first.arrived, first.task)).map(|first| first.task)
     }
 
     /// Completes the update after the monitor period of the last new task.
@@ -144,8 +157,7 @@ impl Rollout {
         let UpdateConfig { monitor, delay, .. } = self.config;
         let watch =
             if delay >= monitor { delay.saturating_add(Duration::from_secs(1)) } else { monitor };
-        let firsts = self.slots.iter().filter_map(|slot| slot.first.as_ref());
-        let last = firsts.filter_map(|first| first.arrived).max();
+        let last = self.firsts().filter_map(|first| first.arrived).max();
         let over = last.map_or(builder.now, |last| last.after(watch));
         if !is_over(over, watch, builder.now) {
             builder.wake(desired.service.id, over);
@@ -164,8 +176,7 @@ impl Rollout {
 
     /// The fault of the new tasks that have no node.
     fn unplaced(&self, builder: &PlanBuilder<'_>) -> Option<RolloutFault> {
-        let firsts = self.slots.iter().filter_map(|slot| slot.first.as_ref());
-        let waiting: Vec<TaskId> = firsts.filter(|it| it.waits).map(|it| it.task).collect();
+        let waiting: Vec<TaskId> = self.firsts().filter(|it| it.waits).map(|it| it.task).collect();
         let task = builder.view.task(waiting.first()?)?;
         Some(RolloutFault::TasksUnplaced {
             count: waiting.len() as u64,
@@ -180,7 +191,7 @@ impl Rollout {
         builder: &mut PlanBuilder<'_>,
         desired: &DesiredService<'_>,
     ) -> Vec<Turn> {
-        let mut turns: Vec<Turn> = self.slots.iter().map(|_| Turn::Wait).collect();
+        let mut turns = vec![Turn::Wait; self.slots.len()];
         let mut ranked: Vec<usize> = (0..self.slots.len()).collect();
         ranked.sort_by_key(|index| self.slots[*index].rank);
         let mut begin = |chosen: fn(&Progress) -> bool, most: usize| {
@@ -189,6 +200,7 @@ impl Rollout {
         };
         begin(|slot| slot.due == Due::AtOnce, usize::MAX);
         let window = self.window(desired);
+        // An old task may stop for its successor while few enough slots are without a serving task.
         if self.slots.iter().any(|slot| slot.paired) {
             let out = match window {
                 Some(_) => self.busy(builder, desired, |slot| !slot.paired && !slot.watched),
@@ -196,6 +208,7 @@ impl Rollout {
             };
             begin(|slot| slot.paired && slot.busy && !slot.watched, self.free(self.apart + out));
         }
+        // Another replacement may begin while few enough are in progress.
         if self.slots.iter().any(|slot| slot.due == Due::InTurn) {
             let busy = self.apart + self.busy(builder, desired, |_| true);
             let free = window.map_or(self.free(busy), |window| {
@@ -209,19 +222,26 @@ impl Rollout {
 
     /// Number of replacements that may be in progress while their monitor periods overlap: a third of the
     /// slots. `None` if the parallelism alone applies.
-    ///
-    /// A user who sets a delay or a monitor period has chosen the pace. Tasks with volumes may be members
-    /// of a database, which need that time to catch up.
     fn window(&self, desired: &DesiredService<'_>) -> Option<usize> {
+        // A user who sets a delay or a monitor period has chosen the pace.
+        if !self.config.delay.is_zero() || self.config.has_explicit_monitor() {
+            return None;
+        }
+        // Tasks with volumes may be members of a database, which need that time to catch up.
         let mut mounts =
             desired.service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
-        let has_data = mounts
-            .any(|it| it.kind == MountKind::Volume || it.kind == MountKind::Bind && !it.read_only);
-        let is_paced = !self.config.delay.is_zero() || self.config.has_explicit_monitor();
-        let firsts = || self.slots.iter().filter_map(|slot| slot.first.as_ref());
-        let is_proven = firsts().any(|it| it.is_good) && !firsts().any(|it| it.failed);
+        let has_data = mounts.any(|mount| {
+            mount.kind == MountKind::Volume || mount.kind == MountKind::Bind && !mount.read_only
+        });
+        if has_data {
+            return None;
+        }
+        // The new spec has yet to prove itself.
+        if !self.firsts().any(|first| first.is_good) || self.firsts().any(|first| first.failed) {
+            return None;
+        }
         let third = self.slots.len() / 3;
-        (is_proven && !is_paced && !has_data && third > self.free(0)).then_some(third)
+        (third > self.free(0)).then_some(third)
     }
 
     /// Number of slots with a replacement in progress, or in the delay after one. Only slots for
@@ -331,8 +351,10 @@ fn waits_for(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> Option<
 
 /// Records what the update waits for, or that it continues. Returns true if that has changed.
 fn explain(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
-    let status = desired.service.update_status();
-    let Some(status) = status.filter(|_| desired.service.is_updating()) else { return false };
+    if !desired.service.is_updating() {
+        return false;
+    }
+    let Some(status) = desired.service.update_status() else { return false };
     if max_parallelism(builder.view, desired.service).is_some() {
         // The budget changes with health and with time, and neither marks the service.
         builder.wake(desired.service.id, builder.now.after(disruption::RETRY));
@@ -378,13 +400,18 @@ fn decide(
 /// Whether a deployment decides on the rollback of a service whose update has failed. The update then pauses,
 /// and does not roll back automatically. The update of a migration always pauses.
 pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
+    if is_migration(view, service) {
+        return true;
+    }
     let annotations = &service.spec.annotations;
-    let running = newest(view, annotations.stack());
-    let running = running.filter(|it| it.status.state == DeploymentState::Running);
-    is_migration(view, service)
-        || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, _)| {
-            entry.action != DeployAction::Keep
-                && (entry.failure_action == FailureAction::Rollback
-                    || entry.is_one_shot(Some(service)))
-        })
+    let Some(deployment) = newest(view, annotations.stack()) else { return false };
+    if deployment.status.state != DeploymentState::Running {
+        return false;
+    }
+    let Some((entry, _)) = deployment.service(&annotations.name) else { return false };
+    // The deployment has left the service alone, so the update is not part of it.
+    if entry.action == DeployAction::Keep {
+        return false;
+    }
+    entry.failure_action == FailureAction::Rollback || entry.is_one_shot(Some(service))
 }
