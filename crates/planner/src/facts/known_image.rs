@@ -33,11 +33,13 @@ pub(crate) fn may_declare(
     path: &str,
 ) -> bool {
     let Some(container) = spec.container().filter(|it| it.is_pinned()) else { return true };
-    known_image(view, service, spec).is_none_or(|image| lists(image, path) || is_cut(image, path))
-        || view
-            .tasks_of_service(&service)
-            .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
-            .any(|task| task.image_metadata().is_some_and(|image| lists(image, path)))
+    let Some(image) = known_image(view, service, spec) else { return true };
+    if lists(image, path) || is_cut(image, path) {
+        return true;
+    }
+    view.tasks_of_service(&service)
+        .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
+        .any(|task| task.image_metadata().is_some_and(|reported| lists(reported, path)))
 }
 
 /// Whether one of these mount targets is a [data path](ImageMetadata::is_data_path) of the image.

@@ -112,11 +112,14 @@ impl<'s> Mounter<'s> {
 
     fn tracked(&self, slot: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<TrackedMount> {
         let tracked = |mount: &Mount| {
-            let name = self
-                .tracked_name(mount, slot)
-                .filter(|it| is_wanted(it) && !is_unmanaged(mount))?;
+            let name = self.tracked_name(mount, slot)?;
+            if !is_wanted(&name) || is_unmanaged(mount) {
+                return None;
+            }
             // The node rejects the task with the reason.
-            is_volume_name(&name).then_some(())?;
+            if !is_volume_name(&name) {
+                return None;
+            }
             Some(TrackedMount {
                 name,
                 target: mount.target.clone(),

@@ -30,7 +30,10 @@ fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceSt
     }
     let (entry, status) = newest(view, annotations.stack())?.service(&annotations.name)?;
     let is_marked = status.state == RolloutState::Cancelled || status.is_undone;
-    let spec = entry.spec.as_ref().filter(|_| is_marked)?;
+    if !is_marked {
+        return None;
+    }
+    let spec = entry.spec.as_ref()?;
     let is_same_run = spec.task.force_update == service.spec.task.force_update;
     (is_same_run && is_same_release(service, spec)).then_some(status)
 }

@@ -111,13 +111,18 @@ pub(crate) fn is_live(task: &Task) -> bool {
 /// Whether the tasks of a sidecar have yet to follow their primary, so that they prove nothing about it.
 pub(crate) fn has_yet_to_follow(view: &Snapshot, service: &Service) -> bool {
     let primaries = chain(view, &service.spec);
-    let is_left = |task: &Task| {
-        let has_ended =
-            task.primary.is_some_and(|id| !view.task(&id).is_some_and(|it| is_live(it)));
+    if primaries.is_empty() {
+        return false;
+    }
+    if primaries.iter().any(|primary| primary.is_updating()) {
+        return true;
+    }
+    // A task still runs although the task that it has joined has ended.
+    view.tasks_of_service(&service.id).any(|task| {
+        let Some(joined) = task.primary else { return false };
+        let has_ended = !view.task(&joined).is_some_and(|primary| is_live(primary));
         has_ended && is_live(task) && !view.is_lost(task)
-    };
-    primaries.iter().any(|it| it.is_updating())
-        || !primaries.is_empty() && view.tasks_of_service(&service.id).any(|it| is_left(it))
+    })
 }
 
 /// Whether a task is healthy as far as its sidecars are concerned. The port probe does not count, because a

@@ -81,34 +81,53 @@ fn warnings(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
     let as_primary = sidecars_of(view, spec).into_iter().map(|it| (&it.spec, spec));
     let mut warnings = Vec::new();
     for (sidecar, primary) in as_sidecar.chain(as_primary) {
-        let own = &sidecar.annotations.name;
-        let name = &primary.annotations.name;
-        if let Some((tasks, slots)) = replicas(sidecar).zip(replicas(primary))
-            && tasks != slots
-            && tasks > 0
-        {
-            warnings.push(format!(
-                "service {name} has {slots} replicas and its sidecar {own} has {tasks}: each task \
-                 of {own} needs its own task of {name}; scale both to the same number"
-            ));
-        }
-        let starts_first =
-            primary.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
-        if starts_first && !sidecar.mode.is_job() {
-            warnings.push(format!(
-                "service {name} has the sidecar {own}, so its old task stops first, despite the \
-                 order start-first"
-            ));
-        }
-        let reaches_host = service_host_access(primary).iter().any(|it| it.is_escape);
-        let joins_pid = sidecar.task.container().is_some_and(|it| service_of(&it.pid).is_some());
-        if reaches_host && joins_pid && service_host_access(sidecar).is_empty() {
-            warnings.push(format!(
-                "service {own} sees the processes of service {name}, which has host access"
-            ));
-        }
+        warnings.extend(replicas_warning(sidecar, primary));
+        warnings.extend(order_warning(sidecar, primary));
+        warnings.extend(host_access_warning(sidecar, primary));
     }
     warnings
+}
+
+/// Warns if some tasks have no counterpart. A sidecar without replicas is turned off.
+fn replicas_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
+    let tasks = replicas(sidecar)?;
+    let slots = replicas(primary)?;
+    if tasks == slots || tasks == 0 {
+        return None;
+    }
+    let own = &sidecar.annotations.name;
+    let name = &primary.annotations.name;
+    Some(format!(
+        "service {name} has {slots} replicas and its sidecar {own} has {tasks}: each task \
+         of {own} needs its own task of {name}; scale both to the same number"
+    ))
+}
+
+/// Warns if a sidecar that runs continuously overrides the order start-first.
+fn order_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
+    if primary.update.as_ref()?.order != UpdateOrder::StartFirst || sidecar.mode.is_job() {
+        return None;
+    }
+    let own = &sidecar.annotations.name;
+    let name = &primary.annotations.name;
+    Some(format!(
+        "service {name} has the sidecar {own}, so its old task stops first, despite the \
+         order start-first"
+    ))
+}
+
+/// Warns if a sidecar without host access could get it through the processes of its primary.
+fn host_access_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
+    let joins_pid = service_of(&sidecar.task.container()?.pid).is_some();
+    if !joins_pid || !service_host_access(sidecar).is_empty() {
+        return None;
+    }
+    let own = &sidecar.annotations.name;
+    let name = &primary.annotations.name;
+    let reaches_host = service_host_access(primary).iter().any(|access| access.is_escape);
+    reaches_host.then(|| {
+        format!("service {own} sees the processes of service {name}, which has host access")
+    })
 }
 
 const fn replicas(spec: &ServiceSpec) -> Option<u64> {

@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Service, ServiceKind, Task, TaskState};
 
-use super::{ServiceSlots, serves};
+use super::{ServiceSlots, Slot, serves};
 
 /// Number of tasks of a service. During an update a slot may have two tasks, which count as one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,41 +28,75 @@ impl TaskCounts {
     #[must_use]
     pub fn of(view: &Snapshot, service: &Service) -> Self {
         let slots = ServiceSlots::of(view, service);
-        let all = || slots.all.iter().chain(&slots.elsewhere);
-        let count = |matches: &dyn Fn(&Task) -> bool| {
-            all().filter(|slot| slot.tasks.iter().any(|task| matches(task))).count() as u64
-        };
-        let is_job = service.job.is_some();
-        let runs = |task: &Task| {
-            serves(view, task)
-                || is_job && task.wanted() && task.status.state == TaskState::Complete
-        };
-        let is_wanted = |task: &Task| task.wanted() && !view.is_lost(task);
-        // No update replaces the tasks of a job's run, although they may have an earlier spec.
-        let is_updated =
-            |task: &Task| if is_job { task.is_up_to_date(service) } else { slots.is_current(task) };
-        let mut outdated = BTreeMap::new();
-        let tasks = all().flat_map(|slot| slot.wanted());
-        let earlier = tasks.filter(|task| is_wanted(task) && !is_updated(task));
-        for task in earlier.filter(|task| task.status.state == TaskState::Running) {
-            let image = task.spec().container().map(|it| it.image.clone());
-            *outdated.entry(image.unwrap_or_default()).or_default() += 1;
-        }
-        let is_one_shot = !is_job && service.kind == ServiceKind::OneShot;
         Self {
-            running: count(&runs),
-            updated: count(&|task| runs(task) && is_updated(task)),
-            desired: match service.spec.mode {
-                _ if service.is_stopped() && !is_job => 0,
-                ServiceMode::Global => count(&is_wanted),
-                // A node on which the job has failed still belongs to it.
-                ServiceMode::GlobalJob => count(&|task| is_wanted(task) || task.ended_by_itself()),
-                ServiceMode::Replicated { .. } | ServiceMode::ReplicatedJob { .. } => slots.desired,
-            },
-            outdated,
-            is_completed: is_one_shot
-                && all().next().is_some()
-                && all().all(|slot| slots.is_completed(slot)),
+            running: slots.count_with(|task| slots.counts_as_running(task)),
+            updated: slots
+                .count_with(|task| slots.counts_as_running(task) && slots.counts_as_updated(task)),
+            desired: slots.desired_tasks(),
+            outdated: slots.outdated_by_image(),
+            is_completed: slots.is_completed_one_shot(),
         }
+    }
+}
+
+impl<'v> ServiceSlots<'v> {
+    /// All slots, also those on nodes that get no task now.
+    fn everywhere(&self) -> impl Iterator<Item = &Slot<'v>> {
+        self.all.iter().chain(&self.elsewhere)
+    }
+
+    /// Number of slots with a task that matches.
+    fn count_with(&self, matches: impl Fn(&Task) -> bool) -> u64 {
+        self.everywhere().filter(|slot| slot.tasks.iter().any(|task| matches(task))).count() as u64
+    }
+
+    fn counts_as_running(&self, task: &Task) -> bool {
+        if serves(self.view, task) {
+            return true;
+        }
+        // A job's completed task stays wanted, as the record of its work.
+        self.service.job.is_some() && task.wanted() && task.status.state == TaskState::Complete
+    }
+
+    fn counts_as_updated(&self, task: &Task) -> bool {
+        // No update replaces the tasks of a job's run, although they may have an earlier spec.
+        if self.service.job.is_some() {
+            return task.is_up_to_date(self.service);
+        }
+        self.is_current(task)
+    }
+
+    fn desired_tasks(&self) -> u64 {
+        if self.service.is_stopped() && self.service.job.is_none() {
+            return 0;
+        }
+        let is_wanted = |task: &Task| task.wanted() && !self.view.is_lost(task);
+        match self.service.spec.mode {
+            ServiceMode::Global => self.count_with(is_wanted),
+            // A node on which the job has failed still belongs to it.
+            ServiceMode::GlobalJob => {
+                self.count_with(|task| is_wanted(task) || task.ended_by_itself())
+            }
+            ServiceMode::Replicated { .. } | ServiceMode::ReplicatedJob { .. } => self.desired,
+        }
+    }
+
+    fn outdated_by_image(&self) -> BTreeMap<String, u64> {
+        let mut outdated = BTreeMap::new();
+        for task in self.everywhere().flat_map(|slot| slot.wanted()) {
+            let runs = task.status.state == TaskState::Running && !self.view.is_lost(task);
+            if runs && !self.counts_as_updated(task) {
+                let image = task.spec().container().map(|it| it.image.clone());
+                *outdated.entry(image.unwrap_or_default()).or_default() += 1;
+            }
+        }
+        outdated
+    }
+
+    fn is_completed_one_shot(&self) -> bool {
+        if self.service.job.is_some() || self.service.kind != ServiceKind::OneShot {
+            return false;
+        }
+        self.everywhere().next().is_some() && self.everywhere().all(|slot| self.is_completed(slot))
     }
 }

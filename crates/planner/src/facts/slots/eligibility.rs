@@ -32,17 +32,25 @@ pub(crate) fn standing(
     node: Option<&Node>,
 ) -> Eligibility {
     let Some(node) = node else { return Eligibility::Gone };
-    let platforms = &spec.placement.platforms;
-    let suits =
-        constraints.met_by(node) && platform::supports(platforms, &node.description.platform);
-    let is_down = node.status.state == NodeState::Down;
-    match node.spec.availability {
-        Availability::Active | Availability::Pause if is_down => Eligibility::Paused,
-        _ if node.gives_up_tasks() => Eligibility::Out,
-        _ if !suits => Eligibility::Unfit,
-        Availability::Active if node.status.state != NodeState::Disconnected => Eligibility::Serves,
-        _ => Eligibility::Paused,
+    let availability = node.spec.availability;
+    // The node may come back with its task.
+    if node.status.state == NodeState::Down
+        && matches!(availability, Availability::Active | Availability::Pause)
+    {
+        return Eligibility::Paused;
     }
+    if node.gives_up_tasks() {
+        return Eligibility::Out;
+    }
+    let platforms = &spec.placement.platforms;
+    if !constraints.met_by(node) || !platform::supports(platforms, &node.description.platform) {
+        return Eligibility::Unfit;
+    }
+    // A user has paused the node, or its daemon was stopped.
+    if availability != Availability::Active || node.status.state == NodeState::Disconnected {
+        return Eligibility::Paused;
+    }
+    Eligibility::Serves
 }
 
 /// The nodes that should have a task of a global service now. `None` if no node satisfies its

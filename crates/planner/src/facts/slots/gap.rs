@@ -118,8 +118,8 @@ impl<'v> ServiceSlots<'v> {
     /// The oldest gap that a fault has caused, or else the oldest one. `None` if the service has enough tasks.
     pub(crate) fn worst_gap(&self, now: ClusterTime) -> Option<(&Slot<'v>, Gap<'v>)> {
         let gaps = self.all.iter().filter_map(|slot| Some((slot, self.gap(slot, now)?)));
-        let worst = gaps.min_by_key(|(_, gap)| (gap.obstacle.is_expected(), gap.since));
-        worst.filter(|_| self.without_gap(now) < self.desired)
+        let worst = gaps.min_by_key(|(_, gap)| (gap.obstacle.is_expected(), gap.since))?;
+        (self.without_gap(now) < self.desired).then_some(worst)
     }
 
     /// Why the slot is not ready; `None` if it is, or has no task of the current spec yet.
@@ -144,55 +144,78 @@ impl<'v> ServiceSlots<'v> {
     fn gap_among(&self, slot: &Slot<'v>, tasks: &[&'v Task], now: ClusterTime) -> Option<Gap<'v>> {
         let view = self.view;
         let task = *tasks.iter().rfind(|task| task.wanted()).or(tasks.last())?;
-        let status = &task.status;
         let gap = |since, obstacle| Some(Gap { since, obstacle });
-        // A task that stops may hold the port or the memory that its successor needs.
-        let is_occupied = slot.tasks.iter().any(|it| it.may_run() && !view.is_lost(it));
-        // A sidecar waits in the state STARTING until its primary runs.
-        let chain = || sidecars::task_chain(view, task);
-        let is_started = task.wanted() && chain().all(Task::may_have_process);
-        let awaited = if is_started { Vec::new() } else { self.with_primaries(slot) };
+        let awaited = self.awaited_by(slot, task);
         let drain = Drain::current(view, awaited.iter().copied(), now);
-        let is_unplaced = task.wanted() && status.state < TaskState::Assigned;
-        if is_unplaced && status.fault.is_some() && !is_occupied && drain.is_none() {
+        if drain.is_none() && self.finds_no_node(slot, task) {
             return gap(task.meta.created_at, Obstacle::Unplaced(task));
         }
         let is_held = slot.wanted().next().is_some();
-        if !is_held && task.desired_reason == Some(Reason::StackStopped) && !task.ended_by_itself()
-        {
+        // The stack was stopped, and the slot gets its next task after the start.
+        let has_stopped_with_stack =
+            task.desired_reason == Some(Reason::StackStopped) && !task.ended_by_itself();
+        if !is_held && has_stopped_with_stack {
             return gap(self.service.started_at, Obstacle::Starting(task));
         }
-        let last = last_attempt(tasks, task);
-        // Once the next task has run, an earlier failure is over.
-        let failed =
-            last.filter(|it| self.rule.is_failure(it) && (it.id == task.id || !task.has_run()));
-        if let Some(failed) = failed {
-            let next = Some(task).filter(|it| it.id != failed.id);
-            let obstacle = if is_held {
-                Obstacle::Retrying { failed, next }
-            } else {
-                Obstacle::GivenUp(failed)
-            };
-            return gap(failed.status.applied_at, obstacle);
-        }
-        if self.rule.may_complete && last.is_some_and(|it| it.status.state == TaskState::Complete) {
-            return None;
+        if let Some(last) = last_attempt(tasks, task) {
+            let next = (task.id != last.id).then_some(task);
+            // Once the next task has run, an earlier failure is over.
+            if self.rule.is_failure(last) && !next.is_some_and(Task::has_run) {
+                let obstacle = if is_held {
+                    Obstacle::Retrying { failed: last, next }
+                } else {
+                    Obstacle::GivenUp(last)
+                };
+                return gap(last.status.applied_at, obstacle);
+            }
+            // The slot has done its work.
+            if self.rule.may_complete && last.status.state == TaskState::Complete {
+                return None;
+            }
         }
         if view.is_lost(task) && task.may_run() {
             return gap(task.meta.updated_at, Obstacle::NodeDown);
         }
+        // A task that was stopped for an operation on its volume always gets a successor.
         let is_resumed = task.desired_reason == Some(Reason::VolumeOperation);
-        if !is_held && !is_resumed && status.state.is_terminal() {
-            return gap(status.applied_at, Obstacle::Stopped);
+        if !is_held && !is_resumed && task.status.state.is_terminal() {
+            return gap(task.status.applied_at, Obstacle::Stopped);
         }
         if let Some(drain) = drain {
             return gap(drain.ends, Obstacle::Draining(drain));
         }
-        let drained = Drain::last(view, awaited.into_iter()).map(|drain| drain.ends);
-        let orders = chain().map(|it| it.desired_since.max(it.start_after));
-        let ordered = orders.chain(drained).max().unwrap_or_default();
-        let since = if task.wanted() && task.has_run() { status.applied_at } else { ordered };
-        gap(since, Obstacle::Starting(task))
+        gap(self.starting_since(task, &awaited), Obstacle::Starting(task))
+    }
+
+    /// The tasks whose end the slot's `task` may have to wait for; none once it has started.
+    fn awaited_by(&self, slot: &Slot<'v>, task: &'v Task) -> Vec<&'v Task> {
+        // A sidecar waits in the state STARTING until its primary runs.
+        let is_started =
+            task.wanted() && sidecars::task_chain(self.view, task).all(Task::may_have_process);
+        if is_started { Vec::new() } else { self.with_primaries(slot) }
+    }
+
+    /// Whether the slot's `task` has no node, and will not get one when its predecessor ends.
+    fn finds_no_node(&self, slot: &Slot<'v>, task: &Task) -> bool {
+        if !task.wanted() || task.status.state >= TaskState::Assigned || task.status.fault.is_none()
+        {
+            return false;
+        }
+        // A task that stops may hold the port or the memory that its successor needs.
+        !slot.tasks.iter().any(|other| other.may_run() && !self.view.is_lost(other))
+    }
+
+    /// Since when the task could have served. That is after its restart delay, and after the drains of the
+    /// `awaited` tasks.
+    fn starting_since(&self, task: &'v Task, awaited: &[&'v Task]) -> ClusterTime {
+        // The task has run before, so the gap began with its last report.
+        if task.wanted() && task.has_run() {
+            return task.status.applied_at;
+        }
+        let drained = Drain::last(self.view, awaited.iter().copied()).map(|drain| drain.ends);
+        let chain = sidecars::task_chain(self.view, task);
+        let orders = chain.map(|link| link.desired_since.max(link.start_after));
+        orders.chain(drained).max().unwrap_or_default()
     }
 
     /// The tasks of the slot. A sidecar also waits for those of its primaries in the same slot.

@@ -56,10 +56,9 @@ impl<'v> ServiceSlots<'v> {
     pub(crate) fn of(view: &'v Snapshot, service: &'v Service) -> Self {
         let iteration = service.job.map(|job| job.iteration);
         let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
-        let mut all =
-            group(tasks.filter(|it: &&Task| {
-                it.desired < TaskState::Remove && it.job_iteration == iteration
-            }));
+        let counts =
+            |task: &&Task| task.desired < TaskState::Remove && task.job_iteration == iteration;
+        let mut all = group(tasks.filter(counts));
         let mut versions = BTreeMap::new();
         for task in all.iter().flat_map(|slot| &slot.tasks) {
             versions
@@ -87,8 +86,11 @@ impl<'v> ServiceSlots<'v> {
 
     /// Whether no update has to replace the task.
     pub(crate) fn is_current(&self, task: &Task) -> bool {
+        // A job's new spec applies to its next run.
+        if self.service.job.is_some() {
+            return true;
+        }
         match self.versions.get(&task.spec_version()) {
-            _ if self.service.job.is_some() => true,
             Some(SpecDiff::Nothing) => true,
             Some(SpecDiff::Placement) => {
                 let node = task.node.and_then(|node| self.view.node(&node));
@@ -134,8 +136,10 @@ impl<'v> ServiceSlots<'v> {
 
     /// The task with which the slot is ready, unless it is completed.
     pub(crate) fn ready_task(&self, slot: &Slot<'v>) -> Option<&'v Task> {
-        let task = slot.wanted().find(|task| serves(self.view, task) && self.is_current(task));
-        task.filter(|_| !self.rule.must_complete)
+        if self.rule.must_complete {
+            return None;
+        }
+        slot.wanted().find(|task| serves(self.view, task) && self.is_current(task))
     }
 
     pub(crate) fn is_ready(&self, slot: &Slot<'v>) -> bool {
@@ -181,7 +185,10 @@ impl<'v> ServiceSlots<'v> {
     pub(crate) fn crash_loop(&self, slot: &Slot<'v>, now: ClusterTime) -> Option<ClusterTime> {
         let failures = self.rule.failures(slot.wanted().last()?, now);
         let crashes = crashes_in_a_row(&failures);
-        crashes.first().filter(|_| crashes.len() >= LOOP_LENGTH).map(|first| first.ended_at)
+        if crashes.len() < LOOP_LENGTH {
+            return None;
+        }
+        crashes.first().map(|first| first.ended_at)
     }
 
     /// The slot's task that keeps running while its health check fails.
@@ -199,8 +206,10 @@ impl<'v> ServiceSlots<'v> {
         let updated = self.all.iter().filter(|slot| self.outdated(slot).is_empty());
         let last = updated.filter_map(|slot| {
             let fresh = self.fresh(slot);
-            fresh.last().copied().filter(|_| fresh.iter().all(|it| it.status.state.is_terminal()))
+            let have_ended = fresh.iter().all(|task| task.status.state.is_terminal());
+            if have_ended { fresh.last().copied() } else { None }
         });
+        // A failed task that is still wanted may yet be replaced.
         last.filter(is_final).filter(|task| !task.wanted() || !task.has_failed())
     }
 }

@@ -109,30 +109,39 @@ impl Attempts {
 /// drained or unsuitable, or has interrupted it. A task that a user restarted is replaced under every policy.
 ///
 /// `slot` has all tasks of the slot, oldest first. Every attempt except the first, with the same
-/// spec or in the same run of a job, is a restart. With a window, a restart only counts if it
-/// started at most that long before the task ended. For a task that has not ended, the time of the
-/// order to stop counts, or else `now`.
-///
-/// The leader's clock can be behind the times in the state. So with a window, a restart more than
-/// [`MAX_CLOCK_SKEW`] after `now` is ignored, and restarts with equal times count as one.
+/// spec or in the same run of a job, is a restart.
 pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bool) -> bool {
     if is_restarted(task) {
         return true;
     }
     let policy = policy(&task.template);
+    // The policy restarts nothing, but it may replace a task that its node has cut off.
     if policy.condition == RestartCondition::None {
         let is_cut_off = !task.status.state.is_terminal() || task.was_interrupted();
         let repeats_run = task.job_iteration.is_some() && task.may_have_started();
         return policy.replace_lost && is_lost && is_cut_off && !repeats_run;
     }
-    let after_this_end = policy.condition.follows(task.status.state == TaskState::Complete);
-    if policy.max_attempts == 0 || !after_this_end || task.was_interrupted() || is_host_oom(task) {
-        return after_this_end;
+    // The task has succeeded, and the policy only restarts failures.
+    if !policy.condition.follows(task.status.state == TaskState::Complete) {
+        return false;
+    }
+    // The attempts have no limit, or this end uses none.
+    if policy.max_attempts == 0 || task.was_interrupted() || is_host_oom(task) {
+        return true;
     }
     let attempts = Attempts::of(slot, run_of(task));
     if policy.window.is_zero() {
         return attempts.count <= policy.max_attempts;
     }
+    restarts_in_window(task, attempts, policy.window, now) < policy.max_attempts
+}
+
+/// Number of restarts that started at most `window` before the task ended. For a task that has not ended, the
+/// time of the order to stop counts, or else `now`.
+///
+/// The leader's clock can be behind the times in the state. So a restart more than [`MAX_CLOCK_SKEW`] after
+/// `now` is ignored, and restarts with equal times count as one.
+fn restarts_in_window(task: &Task, attempts: Attempts, window: Duration, now: ClusterTime) -> u64 {
     let ended = if task.status.state.is_terminal() {
         task.status.applied_at
     } else if task.wanted() {
@@ -142,9 +151,9 @@ pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
     };
     let last = ended.min(now.after(MAX_CLOCK_SKEW));
     let mut restarts = attempts.restarts();
-    restarts.retain(|start| *start <= last && ended.since(*start) <= policy.window);
+    restarts.retain(|start| *start <= last && ended.since(*start) <= window);
     restarts.dedup();
-    u64::try_from(restarts.len()).is_ok_and(|restarts| restarts < policy.max_attempts)
+    restarts.len() as u64
 }
 
 /// True for a task that the planner stopped before it ran.
