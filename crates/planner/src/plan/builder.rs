@@ -333,14 +333,15 @@ impl<'a> PlanBuilder<'a> {
     fn within_budget(&mut self, changes: &[Change]) -> Option<Vec<Expect>> {
         let view = self.view;
         // The snapshot does not show what earlier groups of this plan do to the members.
-        let expect = check_disruption(view, changes, self.now).ok();
-        let expect = expect.filter(|all| !all.iter().any(|it| self.has_changed(it.object)));
-        if expect.is_none() {
-            for service in changes.iter().filter_map(|it| view.task(&task_of(it)?)?.service()) {
-                self.wake(service, self.now.after(disruption::RETRY));
-            }
+        if let Ok(expect) = check_disruption(view, changes, self.now)
+            && !expect.iter().any(|it| self.has_changed(it.object))
+        {
+            return Some(expect);
         }
-        expect
+        for service in changes.iter().filter_map(|it| view.task(&task_of(it)?)?.service()) {
+            self.wake(service, self.now.after(disruption::RETRY));
+        }
+        None
     }
 
     /// True if this plan changes the task, or the operations of the volume.

@@ -18,10 +18,10 @@ pub(crate) fn fenced_at(builder: &PlanBuilder<'_>, task: &Task) -> Option<Cluste
     if !(task.may_run() || is_orphaned) {
         return None;
     }
-    let node = task.node.and_then(|node| builder.view.node(&node));
-    let disconnected_at = match node.map(|node| &node.status) {
-        _ if is_orphaned => Some(task.status.applied_at),
-        status => status.and_then(|status| status.down_at),
+    let disconnected_at = if is_orphaned {
+        Some(task.status.applied_at)
+    } else {
+        task.node.and_then(|node| builder.view.node(&node)?.status.down_at)
     };
     Some(disconnected_at.unwrap_or(builder.now).after(limit.saturating_add(FENCE_MARGIN)))
 }

@@ -99,26 +99,24 @@ impl<'v> Members<'v> {
         let view = self.view;
         let now = self.now;
         let copy = volumes_of(view, task).find_map(|volume| {
-            let kind = volume
-                .operations()
-                .find(|it| freezes(view, volume, it.kind, group_size(view, it)))?
-                .kind
-                .as_str();
-            Some((
-                Outlook::Copying,
-                format!("may be frozen for the {kind} of volume {}", volume.name()),
-            ))
+            let mut operations = volume.operations();
+            let operation =
+                operations.find(|it| freezes(view, volume, it.kind, group_size(view, it)))?;
+            let kind = operation.kind.as_str();
+            Some(format!("may be frozen for the {kind} of volume {}", volume.name()))
         });
+        if let Some(why) = copy {
+            return Some((Outlook::Copying, why));
+        }
         let node = task.node.and_then(|id| view.node(&id));
         let is_connected = node.is_some_and(|it| it.status.state == NodeState::Ready);
-        let why = if !is_connected || report_due(view, task, now).is_some() {
-            "awaits a report of its node"
-        } else if !is_proven(task) {
-            "has only just started"
-        } else {
-            return copy;
-        };
-        copy.or_else(|| Some((Outlook::Brief, why.to_owned())))
+        if !is_connected || report_due(view, task, now).is_some() {
+            return Some((Outlook::Brief, "awaits a report of its node".to_owned()));
+        }
+        if !is_proven(task) {
+            return Some((Outlook::Brief, "has only just started".to_owned()));
+        }
+        None
     }
 
     /// Why a slot has no healthy task.
@@ -126,37 +124,41 @@ impl<'v> Members<'v> {
         if let Some(node) = node.filter(|it| it.spec.availability == Availability::Drain) {
             return (Outlook::Lasting, format!("is on {}, which is drained", hostname(node)));
         }
+        if tasks.iter().any(|task| runs(self.view, task) && task.status.unhealthy) {
+            return (Outlook::Lasting, "is unhealthy".to_owned());
+        }
         let last_ended = tasks.iter().rfind(|task| task.status.state.is_terminal());
+        if last_ended.is_some_and(|task| task.has_failed()) {
+            return (Outlook::Lasting, "has failed".to_owned());
+        }
+        if Drain::current(self.view, tasks.iter().copied(), self.now).is_some() {
+            return (Outlook::Brief, "is draining".to_owned());
+        }
         let changed_at = tasks.iter().map(|task| task.meta.updated_at).max();
-        let drain = Drain::current(self.view, tasks.iter().copied(), self.now);
-        let (outlook, why) = match changed_at {
-            _ if tasks.iter().any(|it| runs(self.view, it) && it.status.unhealthy) => {
-                (Outlook::Lasting, "is unhealthy")
-            }
-            _ if last_ended.is_some_and(|it| it.has_failed()) => (Outlook::Lasting, "has failed"),
-            _ if drain.is_some() => (Outlook::Brief, "is draining"),
-            Some(at) if self.is_past_start(at.after(granted::start_time(&self.service.spec))) => {
-                (Outlook::Lasting, "has no healthy task")
-            }
-            _ => (Outlook::Brief, "is starting"),
-        };
-        (outlook, why.to_owned())
+        let start_time = granted::start_time(&self.service.spec);
+        if changed_at.is_some_and(|at| self.is_past_start(at.after(start_time))) {
+            return (Outlook::Lasting, "has no healthy task".to_owned());
+        }
+        (Outlook::Brief, "is starting".to_owned())
     }
 
     /// True from the order to stop a member until its next process has started. Waiting for health would
     /// deadlock: a member of a database without a quorum is healthy only after the next one has the fix too.
     pub(super) fn is_being_replaced(&self, slot: u64) -> bool {
         let tasks = self.slots.get(&slot).map_or(&[][..], Vec::as_slice);
-        let last = tasks.iter().rfind(|it| {
-            it.status.has_process() || it.status.state.is_terminal() && it.may_have_started()
-        });
-        last.is_some_and(|task| {
-            matches!(
-                task.desired_reason,
-                Some(Reason::Updated | Reason::Restarted | Reason::Superseded)
-            ) && task.node.is_some_and(|node| self.node_fault(node).is_none())
-                && (task.may_run() || !self.is_past_start(task.status.applied_at))
-        })
+        let had_process = |task: &Task| {
+            task.status.has_process() || task.status.state.is_terminal() && task.may_have_started()
+        };
+        let Some(last) = tasks.iter().rfind(|task| had_process(task)) else { return false };
+        let reason = last.desired_reason;
+        if !matches!(reason, Some(Reason::Updated | Reason::Restarted | Reason::Superseded)) {
+            return false;
+        }
+        // The successor cannot start before the node is back.
+        if last.node.is_none_or(|node| self.node_fault(node).is_some()) {
+            return false;
+        }
+        last.may_run() || !self.is_past_start(last.status.applied_at)
     }
 
     fn is_past_start(&self, since: ClusterTime) -> bool {

@@ -50,7 +50,8 @@ impl OverBudget {
         let named = absent.iter().take(MAX_NAMED);
         let mut causes = Vec::from_iter(named.map(|it| format!("{name}.{} {}", it.slot, it.why)));
         causes.extend((targets > 1).then(|| format!("this interrupts {targets} at once")));
-        let longest = absent.iter().map(|it| it.outlook).max().filter(|_| targets <= max);
+        // No wait helps a disruption that exceeds the budget on its own.
+        let longest = if targets > max { None } else { absent.iter().map(|it| it.outlook).max() };
         Self {
             text: format!(
                 "service {name} allows {max} of its {count} members to be unavailable, and {}",
@@ -117,6 +118,7 @@ pub fn check_disruption(
         let needed = slots.len() as u64;
         let is_allowed = match impact {
             _ if absent.len() as u64 + needed <= service.spec.max_unavailable() => true,
+            // A member that is not healthy loses nothing, so such members are replaced one at a time.
             Impact::Repair => {
                 absent.retain(|it| members.is_being_replaced(it.slot));
                 absent.is_empty()
@@ -163,10 +165,13 @@ pub(crate) fn blocked_copy<'v>(
     group_size: usize,
     now: ClusterTime,
 ) -> Option<(&'v Service, OverBudget)> {
-    let mut targets = frozen(view, volume)
+    let targets = frozen(view, volume);
+    if targets.is_empty() || !members::freezes(view, volume, kind, group_size) {
+        return None;
+    }
+    targets
         .into_iter()
-        .filter(|_| members::freezes(view, volume, kind, group_size));
-    targets.find_map(|it| Some((it.service, exhausted(view, it.service, now)?)))
+        .find_map(|target| Some((target.service, exhausted(view, target.service, now)?)))
 }
 
 /// Why no further member may be interrupted until a fault is fixed; `None` if one may.

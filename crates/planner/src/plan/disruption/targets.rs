@@ -79,29 +79,38 @@ pub(super) fn affected<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v 
 
 /// A drain also counts for a member between two processes, because the next one could not start.
 fn drained<'v>(view: &'v Snapshot, task: &Task) -> Vec<Target<'v>> {
-    let node =
-        task.node.filter(|id| task.wanted() && !view.is_down(*id)).and_then(|id| view.node(&id));
-    let own = node
-        .filter(|it| !it.status.host_stops)
-        .and(task.service())
-        .and_then(|id| view.service(&id));
+    let Some(node) = task.node.and_then(|id| view.node(&id)) else { return Vec::new() };
+    // The task ends with or without the drain.
+    if !task.wanted() || view.is_down(node.id) || node.status.host_stops {
+        return Vec::new();
+    }
+    let own = task.service().and_then(|id| view.service(&id));
     let services = own.into_iter().flat_map(|own| affected(view, own));
     services.map(|service| Target { service, slot: task.slot, impact: Impact::Stop }).collect()
 }
 
 fn is_voluntary(view: &Snapshot, task: &Task, reason: Reason) -> bool {
-    let node = task.node.filter(|_| runs(view, task)).and_then(|id| view.node(&id));
-    let Some(node) = node.filter(|node| !node.status.host_stops) else { return false };
+    if !runs(view, task) {
+        return false;
+    }
+    let Some(node) = task.node.and_then(|id| view.node(&id)) else { return false };
+    // The host shuts down, so the task ends in any case.
+    if node.status.host_stops {
+        return false;
+    }
+    if reason != Reason::VolumeOperation {
+        return true;
+    }
     // A failover gives up a task whose node does not answer.
     let is_silent = node.status.state != NodeState::Ready;
-    let overrides = |it: &Operation| it.force || is_silent && it.kind == OperationKind::Failover;
-    reason != Reason::VolumeOperation
-        || !volumes_of(view, task).filter_map(Volume::blocking_operation).any(overrides)
+    let overrides = |operation: &Operation| {
+        operation.force || is_silent && operation.kind == OperationKind::Failover
+    };
+    !volumes_of(view, task).filter_map(Volume::blocking_operation).any(overrides)
 }
 
 /// The members that end with a task: its own member and its sidecars' members.
 fn stopped<'v>(view: &'v Snapshot, task: &Task, reason: Reason) -> Vec<Target<'v>> {
-    use Reason::{Paused, Restarted, Superseded, Updated};
     let Some(own) = task.service().and_then(|id| view.service(&id)) else { return Vec::new() };
     let ends = |other: &Task| {
         let chain = successors(Some(other.id), |id| view.task(id)?.primary);
@@ -114,18 +123,26 @@ fn stopped<'v>(view: &'v Snapshot, task: &Task, reason: Reason) -> Vec<Target<'v
         if running().any(|it| !ends(it) && it.status.is_healthy()) {
             return None;
         }
-        let mounter = Mounter::of_service(service);
-        let is_repair = !ended.status.is_healthy()
-            && matches!(reason, Paused | Restarted | Superseded | Updated)
-            && (!ended.has_run()
-                || ended
-                    .volumes
-                    .iter()
-                    .all(|it| mounter.has_volume(view, &it.mount.name, task.slot)));
-        let impact = if is_repair { Impact::Repair } else { Impact::Stop };
+        let impact = impact_of(view, service, ended, reason);
         Some(Target { service, slot: task.slot, impact })
     };
     affected(view, own).into_iter().filter_map(target).collect()
+}
+
+/// What it means for a member of `service` that its `task` is stopped.
+fn impact_of(view: &Snapshot, service: &Service, task: &Task, reason: Reason) -> Impact {
+    use Reason::{Paused, Restarted, Superseded, Updated};
+    let is_replaced = matches!(reason, Paused | Restarted | Superseded | Updated);
+    if task.status.is_healthy() || !is_replaced {
+        return Impact::Stop;
+    }
+    // The task has run with data that its successor would not mount.
+    let mounter = Mounter::of_service(service);
+    let mut volumes = task.volumes.iter();
+    if task.has_run() && !volumes.all(|it| mounter.has_volume(view, &it.mount.name, task.slot)) {
+        return Impact::Stop;
+    }
+    Impact::Repair
 }
 
 pub(super) fn frozen<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<Target<'v>> {
