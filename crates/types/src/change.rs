@@ -415,6 +415,24 @@ pub enum Change {
     RemovePageSession(Vec<u8>),
 }
 
+impl Change {
+    /// The task that the change affects, if it affects exactly one.
+    #[must_use]
+    pub fn task(&self) -> Option<TaskId> {
+        match self {
+            Self::CreateTask(new) => Some(new.id),
+            Self::AssignTask(assign) => Some(assign.task),
+            Self::ObserveTask(observed) => Some(observed.task),
+            Self::SetTaskPending(task, _)
+            | Self::ExplainTask(task, _)
+            | Self::SetDesired { task, .. }
+            | Self::EndTask { task, .. }
+            | Self::RemoveTask(task) => Some(*task),
+            _ => None,
+        }
+    }
+}
+
 /// Part of [`Change::OpenSession`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenSession {

@@ -320,7 +320,7 @@ impl<'a> PlanBuilder<'a> {
             Change::CreateTask(new) => Some(new.id),
             _ => None,
         });
-        let tasks = changes.iter().filter_map(task_of);
+        let tasks = changes.iter().filter_map(Change::task);
         self.touched.extend(tasks.filter(|task| Some(*task) != made));
         let request = self.request_id();
         self.groups.push(Group { request, expect, changes });
@@ -338,7 +338,7 @@ impl<'a> PlanBuilder<'a> {
         {
             return Some(expect);
         }
-        for service in changes.iter().filter_map(|it| view.task(&task_of(it)?)?.service()) {
+        for service in changes.iter().filter_map(|it| view.task(&it.task()?)?.service()) {
             self.wake(service, self.now.after(disruption::RETRY));
         }
         None
@@ -545,20 +545,6 @@ fn decided_node(node: &Node) -> [Expect; 2] {
         Expect { object, what: Expected::Decided(node.meta.decided_version) },
         Expect { object, what: Expected::SpecVersion(node.meta.spec_version) },
     ]
-}
-
-/// The task that a change of the planner concerns.
-pub(crate) fn task_of(change: &Change) -> Option<TaskId> {
-    match change {
-        Change::CreateTask(create) => Some(create.id),
-        Change::AssignTask(assign) => Some(assign.task),
-        Change::SetTaskPending(task, _)
-        | Change::ExplainTask(task, _)
-        | Change::SetDesired { task, .. }
-        | Change::EndTask { task, .. }
-        | Change::RemoveTask(task) => Some(*task),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

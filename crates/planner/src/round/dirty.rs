@@ -18,7 +18,7 @@ use crate::RequestSeries;
 use crate::facts::mounts::Mounter;
 use crate::fit::node_info::NodeSet;
 use crate::orchestrate::verdicts::VerdictQueue;
-use crate::plan::builder::{NO_SERVICE, task_of};
+use crate::plan::builder::NO_SERVICE;
 use crate::plan::scale_up_cursor::ScaleUpCursor;
 use crate::round::rebalance_timer::Comparison;
 use crate::schedule::{Failures, Goal, SchedulerContext, arrival};
@@ -581,7 +581,8 @@ fn objects_of(group: &Group) -> impl Iterator<Item = ObjectId> {
         Change::JudgeTasks(tasks) => tasks.as_slice(),
         _ => &[],
     });
-    let tasks = group.changes.iter().filter_map(task_of).chain(judged.copied()).map(ObjectId::Task);
+    let tasks =
+        group.changes.iter().filter_map(Change::task).chain(judged.copied()).map(ObjectId::Task);
     tasks.chain(group.expect.iter().map(|expect| expect.object))
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Open {
 impl Txn {
     /// Closes the open task unless the change is about it.
     pub(super) fn turn_to(&mut self, change: &Change) {
-        if self.open.as_ref().is_some_and(|open| task_of(change) != Some(open.id)) {
+        if self.open.as_ref().is_some_and(|open| change.task() != Some(open.id)) {
             self.close();
         }
     }
@@ -83,20 +83,5 @@ impl Txn {
         let task = Arc::new(task);
         self.open = Some(Open { id, now: Some(Arc::clone(&task)) });
         Ok(task)
-    }
-}
-
-/// The task that a change affects, if it affects exactly one.
-fn task_of(change: &Change) -> Option<TaskId> {
-    match change {
-        Change::CreateTask(new) => Some(new.id),
-        Change::AssignTask(assign) => Some(assign.task),
-        Change::ObserveTask(observed) => Some(observed.task),
-        Change::SetTaskPending(task, _)
-        | Change::ExplainTask(task, _)
-        | Change::SetDesired { task, .. }
-        | Change::EndTask { task, .. }
-        | Change::RemoveTask(task) => Some(*task),
-        _ => None,
     }
 }
