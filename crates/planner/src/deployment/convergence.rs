@@ -45,28 +45,19 @@ pub fn service_progress(
         && health.slots.desired == 0
         && !has_tasks(view, service);
     let later = LaterChanges::of(service, revision);
-    let is_updated = service.update_status().is_some_and(|it| {
-        matches!(it.state, UpdateState::Updating | UpdateState::Completed)
-            && it.started_at >= Some(health.since)
-    });
-    let crashes = if is_updated {
-        crashes::judge(view, service, &health, iter::empty())
-    } else {
-        Crashes::Tolerated
-    };
-    let verdict = match health.verdict(&crashes, now) {
-        pending @ Verdict::Pending(_) => health.overdue(now).unwrap_or(pending),
-        verdict => verdict,
-    };
+    let verdict = verdict(view, service, &health, now);
     let is_reachable = networks_applied && !has_no_node;
     let end = outcome(verdict, health.failed_update(), is_reachable, &later);
-    let state = end.state;
-    let stable_at = health.stable_at_all().filter(|_| !has_no_node);
-    let is_monitored = state == ConvergenceState::Pending && !health.has_leaving_task();
-    let rest = stable_at.filter(|at| is_monitored && *at > now).map(|at| at.since(now));
-    let since = if state == ConvergenceState::Failed { ClusterTime(0) } else { health.since };
-    let failed =
-        last_failed(view, service, &health, since).filter(|_| later.superseded_by.is_none());
+    let awaits_stability = end.state == ConvergenceState::Pending && !has_no_node;
+    let rest = if awaits_stability { time_until_stable(&health, now) } else { None };
+    let failed = if later.superseded_by.is_some() {
+        // The tasks belong to another user's change.
+        None
+    } else if end.state == ConvergenceState::Failed {
+        last_failed(view, service, &health, ClusterTime(0))
+    } else {
+        last_failed(view, service, &health, health.since)
+    };
     let drain = health.drain(now).filter(|it| now.since(it.task.desired_since) >= QUICK_STOP);
     ServiceProgress {
         running: if health.stays_paused { health.slots.serving() } else { health.slots.ready() },
@@ -82,6 +73,39 @@ pub fn service_progress(
         warning: health.warning(),
         ..end
     }
+}
+
+/// The verdict on the service's tasks.
+fn verdict<'v>(
+    view: &'v Snapshot,
+    service: &'v Service,
+    health: &Health<'v>,
+    now: ClusterTime,
+) -> Verdict {
+    // The change has started an update, unlike scaling or the creation of the service.
+    let is_updated = service.update_status().is_some_and(|update| {
+        matches!(update.state, UpdateState::Updating | UpdateState::Completed)
+            && update.started_at >= Some(health.since)
+    });
+    let crashes = if is_updated {
+        crashes::judge(view, service, health, iter::empty())
+    } else {
+        Crashes::Tolerated
+    };
+    match health.verdict(&crashes, now) {
+        pending @ Verdict::Pending(_) => health.overdue(now).unwrap_or(pending),
+        verdict => verdict,
+    }
+}
+
+/// The rest of the monitor period; `None` if it is over, or the service still waits for a task to start
+/// or stop.
+fn time_until_stable(health: &Health<'_>, now: ClusterTime) -> Option<Duration> {
+    let stable_at = health.stable_at_all()?;
+    if stable_at <= now || health.has_leaving_task() {
+        return None;
+    }
+    Some(stable_at.since(now))
 }
 
 /// The state of the wait and why it has failed, without the progress. Healthy tasks end it only if the service
@@ -150,14 +174,19 @@ fn slots(health: &Health<'_>, over: Option<&OverBudget>, now: ClusterTime) -> Ve
     let present =
         all.all.iter().filter(|it| !all.fresh(it).is_empty() || !all.outdated(it).is_empty());
     let slots = present.zip(1..).filter_map(|(slot, number)| {
-        let outdated = all.outdated(slot).into_iter().filter(|_| health.stays_paused);
-        let task = all.fresh(slot).into_iter().chain(outdated).rev().min_by_key(|it| {
-            (it.desired, it.status.state > TaskState::Complete, Reverse(it.status.state))
+        // An update that stays paused won't replace the outdated tasks, so they count too.
+        let outdated = if health.stays_paused { all.outdated(slot) } else { Vec::new() };
+        let task = all.fresh(slot).into_iter().chain(outdated).rev().min_by_key(|task| {
+            let has_failed = task.status.state > TaskState::Complete;
+            (task.desired, has_failed, Reverse(task.status.state))
         })?;
         let gap =
             if all.is_current(task) { all.rollout_gap(slot, now) } else { all.gap(slot, now) };
-        let waits = over.filter(|_| task.status.state == TaskState::Ready).map(OverBudget::status);
-        let fault = waits.map(Fault::note).or_else(|| gap?.obstacle.reason());
+        let fault = match over {
+            // The task is prepared, but the disruption budget holds the update back.
+            Some(over) if task.status.state == TaskState::Ready => Some(Fault::note(over.status())),
+            _ => gap.and_then(|it| it.obstacle.reason()),
+        };
         Some(SlotProgress { number, node: slot.node, state: task.status.state, fault })
     });
     slots.collect()

@@ -29,16 +29,24 @@ pub(super) fn judge<'v>(
     health: &Health<'v>,
     changing: impl Iterator<Item = &'v Service>,
 ) -> Crashes<'v> {
-    let ends = service.spec.mode.is_job() || service.is_awaited;
-    if health.crashes.len() < LOOP_LENGTH || ends || is_within_ratio(service, health) {
+    if health.crashes.len() < LOOP_LENGTH {
+        return Crashes::Tolerated;
+    }
+    // Jobs and migrations are judged by whether they complete.
+    if service.spec.mode.is_job() || service.is_awaited {
+        return Crashes::Tolerated;
+    }
+    if is_within_ratio(service, health) {
         return Crashes::Tolerated;
     }
     let mut needed = changing.filter(|other| may_need(view, service, other));
     let ready_at = needed.try_fold(health.since, |at, it| Some(at.max(started_at(view, it)?)));
     let Some(ready_at) = ready_at else { return Crashes::Excused };
     let slots = &health.slots;
-    let crashed = slots.fresh_tasks().filter(|it| {
-        slots.rule.is_crash(it) && it.meta.created_at >= health.since && it.started_at() >= ready_at
+    let crashed = slots.fresh_tasks().filter(|task| {
+        slots.rule.is_crash(task)
+            && task.meta.created_at >= health.since
+            && task.started_at() >= ready_at
     });
     crashed.max_by_key(|task| task.status.applied_at).map_or(Crashes::Excused, Crashes::Fatal)
 }
@@ -57,6 +65,12 @@ fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
         let name = &to.spec.annotations.name;
         from.spec.depends_on.iter().any(|it| it.service.eq_ignore_ascii_case(name))
     };
+    if other.id == service.id {
+        return false;
+    }
+    if names(service, other) {
+        return true;
+    }
     let joins =
         |from: &Service, to: &Service| from.spec.task.is_sidecar_of(&to.spec.annotations.name);
     let targets = |it: &Service| Vec::from_iter(it.spec.task.networks.iter().map(|it| it.target));
@@ -64,7 +78,7 @@ fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
         targets(service).iter().any(|it| *it != NetworkTarget::None && targets(other).contains(it));
     let reaches = shares_network || joins(service, other) || joins(other, service);
     let waits = names(other, service) || unmet_dependency(view, other).is_some();
-    other.id != service.id && (names(service, other) || reaches && !waits)
+    reaches && !waits
 }
 
 /// When the first task of the present spec got the verdict "healthy"; `None` until then. A later crash does not

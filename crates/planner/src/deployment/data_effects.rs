@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::{Task, TaskState};
+use swarm_types::{Service, Task, TaskState};
 
 use crate::facts::mounts::{concurrency, users_of};
 use crate::facts::sidecars::chain;
@@ -23,8 +23,8 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
     let restarted = BTreeSet::from_iter(restarted.map(|it| it.name.as_str()));
     let mut effects = Vec::new();
     for object in services() {
-        let [old, new] =
-            [view, after].map(|it| it.service_by_name(&object.name).map(AsRef::as_ref));
+        let old: Option<&Service> = view.service_by_name(&object.name).map(AsRef::as_ref);
+        let new: Option<&Service> = after.service_by_name(&object.name).map(AsRef::as_ref);
         let effect = |kind, data: Data| DataEffect {
             kind,
             service: object.name.clone(),
@@ -33,48 +33,85 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
         if let Some(old) = old {
             // A sidecar restarts with its primary.
             let mut primaries = chain(after, &old.spec).into_iter();
-            let stops_all = new.is_none()
-                || primaries.any(|it| restarted.contains(it.spec.annotations.name.as_str()));
-            let fewer =
-                new.map(|it| concurrency(&it.spec)).filter(|it| *it < concurrency(&old.spec));
-            let surplus = fewer
-                .flatten()
-                .filter(|_| old.spec.has_members())
-                .map(|keep| surplus_members(view, old, keep));
-            let is_surplus = |task: &Task| {
-                surplus.as_ref().map_or(fewer.is_some(), |it| it.contains(&task.slot))
+            let follows_primary =
+                primaries.any(|it| restarted.contains(it.spec.annotations.name.as_str()));
+            let slots = match new {
+                Some(new) if !follows_primary => stopped_slots(view, old, new, object),
+                _ => running_slots(view, old, |_| true),
             };
-            let stops = |task: &Task| {
-                stops_all || is_surplus(task) || object.replaced_tasks.contains(&task.id)
-            };
-            let stopped = view.tasks_of_service(&old.id).filter(|it| runs(it) && stops(it));
-            let mut slots = stopped.map(|it| it.slot).peekable();
-            if (stops_all || fewer.is_some() || !object.replaced_tasks.is_empty())
-                && slots.peek().is_some()
-            {
-                let data = if old.spec.has_slot_volumes() {
-                    written_in(view, old.id, &old.spec, BTreeSet::from_iter(slots))
-                } else {
-                    written(view, old.id, &old.spec)
-                };
-                let data = data.into_keys().filter(|it| is_exclusive(view, it));
-                effects.extend(data.map(|it| effect(DataEffectKind::Interrupted, it)));
-            }
+            let data = exclusive_data(view, old, slots);
+            effects.extend(data.into_iter().map(|it| effect(DataEffectKind::Interrupted, it)));
         }
-        if let Some(new) = new.filter(|_| object.action != DeployAction::Keep) {
-            let known = old.map(|it| planned_volumes(view, it.id, &it.spec)).unwrap_or_default();
-            let added = planned_volumes(view, new.id, &new.spec)
-                .into_iter()
-                .filter(|it| !known.contains(it));
-            let is_copied = |name: &str| {
-                after.volume_by_name(name).is_some_and(|it| it.blocking_operation().is_some())
-            };
-            let empty = added.filter(|it| !has_data(view, it) && !is_copied(it)).map(Data::Volume);
-            effects.extend(empty.map(|it| effect(DataEffectKind::StartsEmpty, it)));
+        if let Some(new) = new
+            && object.action != DeployAction::Keep
+        {
+            let empty = empty_volumes(view, after, old, new);
+            effects.extend(empty.into_iter().map(|it| effect(DataEffectKind::StartsEmpty, it)));
         }
     }
     effects.extend(unprotected(view, after));
     effects
+}
+
+/// The slots in which the service's own change stops a running task.
+fn stopped_slots(
+    view: &Snapshot,
+    old: &Service,
+    new: &Service,
+    object: &PlannedObject,
+) -> BTreeSet<u64> {
+    let is_replaced = |task: &Task| object.replaced_tasks.contains(&task.id);
+    let wanted = concurrency(&new.spec);
+    if wanted >= concurrency(&old.spec) {
+        return running_slots(view, old, is_replaced);
+    }
+    // The service scales down, and it is known which members go.
+    if let Some(keep) = wanted
+        && old.spec.has_members()
+    {
+        let surplus = surplus_members(view, old, keep);
+        return running_slots(view, old, |task| surplus.contains(&task.slot) || is_replaced(task));
+    }
+    // The scale-down may stop any task.
+    running_slots(view, old, |_| true)
+}
+
+/// The slots of the service's running tasks that are `selected`.
+fn running_slots(
+    view: &Snapshot,
+    service: &Service,
+    selected: impl Fn(&Task) -> bool,
+) -> BTreeSet<u64> {
+    let tasks = view.tasks_of_service(&service.id);
+    tasks.filter(|task| runs(task) && selected(task)).map(|task| task.slot).collect()
+}
+
+/// The data that the tasks in `slots` write, and that exists only once in the cluster.
+fn exclusive_data(view: &Snapshot, service: &Service, slots: BTreeSet<u64>) -> Vec<Data> {
+    if slots.is_empty() {
+        return Vec::new();
+    }
+    let data = if service.spec.has_slot_volumes() {
+        written_in(view, service.id, &service.spec, slots)
+    } else {
+        written(view, service.id, &service.spec)
+    };
+    data.into_keys().filter(|it| is_exclusive(view, it)).collect()
+}
+
+/// The volumes that the service mounts for the first time, and that neither have data nor get a copy.
+fn empty_volumes(
+    view: &Snapshot,
+    after: &Snapshot,
+    old: Option<&Service>,
+    new: &Service,
+) -> Vec<Data> {
+    let known = old.map(|it| planned_volumes(view, it.id, &it.spec)).unwrap_or_default();
+    let planned = planned_volumes(view, new.id, &new.spec);
+    let added = planned.into_iter().filter(|name| !known.contains(name));
+    let is_copied =
+        |name: &str| after.volume_by_name(name).is_some_and(|it| it.blocking_operation().is_some());
+    added.filter(|name| !has_data(view, name) && !is_copied(name)).map(Data::Volume).collect()
 }
 
 /// The stops of the conversions that a release causes. `after` must know who has made the release, because only

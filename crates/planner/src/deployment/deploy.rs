@@ -169,20 +169,24 @@ pub(crate) fn is_revival(
             !differs(spec, &present.spec) || spec.job_timeout() != present.spec.job_timeout();
         return has_failed && !present.waits_for_schedule() && is_retry;
     }
-    // A new spec would end the pause, and replace the tasks that the failed update has spared.
-    let spares_tasks = present.is_paused()
-        && view.tasks_of_service(&present.id).any(|it| it.wanted() && !it.is_up_to_date(present));
-    // Scaling must not restart the tasks that still serve.
-    let may_restart =
-        spec.mode == present.spec.mode || ServiceSlots::of(view, present).ready() == 0;
     // A new label is no reason to repeat the work of a one-shot.
-    let may_differ =
-        present.kind != ServiceKind::OneShot && present.runs_alike(&present.spec, spec);
-    (!differs(spec, &present.spec) || may_differ)
-        && may_restart
-        && !spares_tasks
-        && is_broken(view, present, now)
-        && has_given_up(view, present, DeployAction::Keep, now)
+    if present.kind == ServiceKind::OneShot && differs(spec, &present.spec) {
+        return false;
+    }
+    // The update replaces the tasks anyway.
+    if !present.runs_alike(&present.spec, spec) && differs(spec, &present.spec) {
+        return false;
+    }
+    // Scaling must not restart the tasks that still serve.
+    if spec.mode != present.spec.mode && ServiceSlots::of(view, present).ready() > 0 {
+        return false;
+    }
+    // A new spec would end the pause, and replace the tasks that the failed update has spared.
+    let mut tasks = view.tasks_of_service(&present.id);
+    if present.is_paused() && tasks.any(|task| task.wanted() && !task.is_up_to_date(present)) {
+        return false;
+    }
+    is_broken(view, present, now) && has_given_up(view, present, DeployAction::Keep, now)
 }
 
 /// Whether the restart policy has given up a failed task, or a stopped one that `action` leaves alone.
@@ -192,17 +196,15 @@ fn has_given_up(
     action: DeployAction,
     now: ClusterTime,
 ) -> bool {
+    if action != DeployAction::Update && has_stopped_slot(view, service, now) {
+        return true;
+    }
     let rule = view.verdict_rule(service);
-    action != DeployAction::Update && has_stopped_slot(view, service, now)
-        || ServiceSlots::of(view, service)
-            .exhausted()
-            .any(|it| rule.is_failure(it) || it.was_interrupted())
+    let slots = ServiceSlots::of(view, service);
+    slots.exhausted().any(|task| rule.is_failure(task) || task.was_interrupted())
 }
 
 /// Whether a service is down, crashes, or is outdated on a node that missed its update.
-///
-/// Replicas without a node do not count, so that deploys work while a host is down. After a failure, all
-/// tasks must be stable, because a task in a crash loop also runs briefly.
 fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || service.is_awaited {
         return false;
@@ -212,16 +214,27 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     }
     let slots = ServiceSlots::of(view, service);
     let has_failed = slots.failed_tasks().next().is_some();
-    if slots.ready() < slots.desired {
-        slots.ready() == 0
-            || has_failed
-            || slots.any_fresh(|it| it.wanted() && it.fails_probe())
-            || has_stopped_slot(view, service, now)
-            || service.spec.mode.is_global()
-                && slots.all.iter().any(|it| !slots.outdated(it).is_empty())
-    } else {
-        has_failed && slots.awaits_verdict()
+    if slots.ready() >= slots.desired {
+        // A task in a crash loop also runs briefly, so after a failure all tasks must be stable.
+        return has_failed && slots.awaits_verdict();
     }
+    if slots.ready() == 0 || has_failed {
+        return true;
+    }
+    // A task runs, but doesn't pass its probe.
+    if slots.any_fresh(|task| task.wanted() && task.fails_probe()) {
+        return true;
+    }
+    // A task was stopped, as for a drain, and the restart policy allows no other one.
+    if has_stopped_slot(view, service, now) {
+        return true;
+    }
+    // A node has missed the update of a global service.
+    if service.spec.mode.is_global() {
+        return slots.all.iter().any(|slot| !slots.outdated(slot).is_empty());
+    }
+    // Replicas that only lack a node don't count, so that deploys work while a host is down.
+    false
 }
 
 /// The warning for a server that is short of tasks, and for which the deploy does not wait.
@@ -282,15 +295,9 @@ impl<'a> Candidate<'a> {
             spec.keep_scale(&present.spec);
         }
         inherit(&mut spec, &present.spec);
-        let is_open = release.unfinished(name, Some(present)).is_some()
-            || is_cancelled(release.view, present)
-            || is_undone(release.view, present)
-            || present.is_updating() && !present.blocks_release()
-            || present.is_paused()
-            || order_again(release.view, present, &spec).is_some();
         let action = if differs(&spec, &present.spec) {
             DeployAction::Update
-        } else if is_open {
+        } else if has_open_work(release, present, &spec) {
             DeployAction::Await
         } else {
             DeployAction::Keep
@@ -345,18 +352,18 @@ impl<'a> Candidate<'a> {
         }
         let stopped = self.present.filter(|it| it.is_stopped());
         release.changes.extend(stopped.map(|it| Change::SetRunState(it.id, RunState::Starting)));
-        let named = self.spec.update.as_ref().filter(|_| self.file.names_failure_action);
-        let named = named.map(|it| it.failure_action).filter(|it| *it != FailureAction::Rollback);
-        let named = named.or(was_broken.then_some(FailureAction::Continue));
-        let failure_action = named.unwrap_or(options.failure_action);
-        let may_roll_back = |it: &&Service| {
-            failure_action == FailureAction::Rollback && it.kind != ServiceKind::OneShot
+        let failure_action = match self.own_failure_action() {
+            Some(action) => action,
+            // The release hasn't broken the service, so its failure rolls nothing back.
+            None if was_broken => FailureAction::Continue,
+            None => options.failure_action,
         };
-        let present = self.present.filter(may_roll_back);
-        release
-            .objects
-            .warnings
-            .extend(present.and_then(|it| release_warning(view, it, &self.spec)));
+        if let Some(present) = self.present
+            && failure_action == FailureAction::Rollback
+            && present.kind != ServiceKind::OneShot
+        {
+            release.objects.warnings.extend(release_warning(view, present, &self.spec));
+        }
         let entry = DeployedService {
             name: self.spec.annotations.name.clone(),
             action: self.action,
@@ -369,6 +376,15 @@ impl<'a> Candidate<'a> {
             is_declared: false,
         };
         release.record(entry, self.present);
+    }
+
+    /// `pause` or `continue`, if the file names one of them for this service.
+    fn own_failure_action(&self) -> Option<FailureAction> {
+        if !self.file.names_failure_action {
+            return None;
+        }
+        let action = self.spec.update.as_ref()?.failure_action;
+        (action != FailureAction::Rollback).then_some(action)
     }
 
     /// A deploy succeeds only if the unchanged services are healthy too. Returns true if the service was broken
@@ -388,9 +404,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Whether the deploy replaces tasks that the restart policy has given up: all of them for
-    /// `swarm up`, and else the failed and stopped ones of a service that the deployment waits for. New
-    /// data in a secret or config also orders a run, which a rotation alone does not.
+    /// Whether the deploy replaces tasks that have ended and would not be restarted.
     fn runs_again(
         &self,
         view: &Snapshot,
@@ -398,16 +412,28 @@ impl<'a> Candidate<'a> {
         options: &DeployOptions,
         now: ClusterTime,
     ) -> bool {
-        if present.waits_for_schedule() || !options.run_ended && self.action == DeployAction::Keep {
+        if present.waits_for_schedule() {
+            return false;
+        }
+        // Unlike `swarm up`, `stack deploy` only restarts a service that the deployment waits for.
+        if !options.run_ended && self.action == DeployAction::Keep {
+            return false;
+        }
+        // The job's run was stopped before its end, or a restore has undone its work.
+        if cut_short(present).is_some() || is_undone(view, present) {
+            return true;
+        }
+        if has_given_up(view, present, self.action, now) {
+            return true;
+        }
+        // Tasks that have succeeded run again for `swarm up`, or for new data in a secret or config.
+        let has_new_data =
+            is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
+        if !options.run_ended && !has_new_data {
             return false;
         }
         let slots = ServiceSlots::of(view, present);
-        let has_new_data =
-            is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
-        cut_short(present).is_some()
-            || is_undone(view, present)
-            || has_given_up(view, present, self.action, now)
-            || (options.run_ended || has_new_data) && slots.exhausted().next().is_some()
+        slots.exhausted().next().is_some()
     }
 
     /// Writes the spec, and resumes a paused update.
@@ -420,7 +446,9 @@ impl<'a> Candidate<'a> {
             Vec::new()
         };
         let paused = present.update_status().filter(|it| it.state.is_paused());
-        if let Some(paused) = paused.filter(|_| present.runs_alike(&present.spec, &self.spec)) {
+        if let Some(paused) = paused
+            && present.runs_alike(&present.spec, &self.spec)
+        {
             let state = if paused.state.is_rollback() {
                 UpdateState::RollbackStarted
             } else {
@@ -432,6 +460,25 @@ impl<'a> Candidate<'a> {
         changes.extend(order_again(view, present, &self.spec));
         changes
     }
+}
+
+/// Whether a deploy must wait for a service although its spec stays the same.
+fn has_open_work(release: &Release<'_>, present: &Service, spec: &ServiceSpec) -> bool {
+    let view = release.view;
+    // The last deployment wrote this spec, but didn't complete.
+    if release.unfinished(&spec.annotations.name, Some(present)).is_some() {
+        return true;
+    }
+    // A rollback has cancelled the job's run, or a restore has undone its work.
+    if is_cancelled(view, present) || is_undone(view, present) {
+        return true;
+    }
+    // An earlier update still runs, or is paused and this deploy resumes it.
+    if present.is_updating() && !present.blocks_release() || present.is_paused() {
+        return true;
+    }
+    // A node has refused to start the image on its volume, and this deploy allows it.
+    order_again(view, present, spec).is_some()
 }
 
 /// Takes over the parts of the present spec that the files do not determine.
@@ -498,14 +545,14 @@ fn await_migrations(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
             .filter(|it| it.condition == DependencyCondition::Completed)
             .map(|it| it.service.clone())
             .collect();
-        let is_missing = |it: &&mut Candidate<'_>| {
-            let is_open = |present| {
+        let is_missing = |candidate: &&mut Candidate<'_>| {
+            let is_incomplete = |present| {
                 let slots = ServiceSlots::of(view, present);
                 slots.ready() < slots.desired
             };
-            it.action == DeployAction::Keep
-                && needed.contains(&it.spec.annotations.name)
-                && it.present.is_some_and(is_open)
+            candidate.action == DeployAction::Keep
+                && needed.contains(&candidate.spec.annotations.name)
+                && candidate.present.is_some_and(is_incomplete)
         };
         let Some(migration) = candidates.iter_mut().find(is_missing) else { return };
         migration.action = DeployAction::Await;
@@ -519,11 +566,16 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
     let defined: BTreeSet<&str> =
         defined.chain(&stack.inactive_services).map(String::as_str).collect();
     let present = services_of(release.view, release.stack);
-    let pruned = present.iter().filter(|_| options.prune).map(|(name, it)| (*name, Some(*it)));
-    let earlier = newest(release.view, release.stack).into_iter().flat_map(|it| &it.services);
-    let earlier = earlier.map(|it| it.name.as_str()).filter(|name| !present.contains_key(name));
-    let earlier = earlier.filter(|name| release.unfinished(name, None).is_some());
-    let removed: Vec<_> = pruned.chain(earlier.map(|name| (name, None))).collect();
+    let mut removed: Vec<(&str, Option<&Service>)> = Vec::new();
+    if options.prune {
+        removed.extend(present.iter().map(|(name, service)| (*name, Some(*service))));
+    }
+    for entry in newest(release.view, release.stack).into_iter().flat_map(|it| &it.services) {
+        let name = entry.name.as_str();
+        if !present.contains_key(name) && release.unfinished(name, None).is_some() {
+            removed.push((name, None));
+        }
+    }
     for (name, service) in removed.into_iter().filter(|(name, _)| !defined.contains(name)) {
         release.changes.extend(service.map(|service| Change::RemoveService(service.id)));
         let entry = DeployedService {

@@ -111,63 +111,89 @@ impl<'v> Step<'v> {
 
     fn advance(&mut self, ids: &mut IdSource, requests: &RequestSeries) {
         for (position, (entry, status)) in self.deployment.entries().enumerate() {
-            let is_awaited = match status.state {
-                RolloutState::InProgress | RolloutState::Healthy => {
-                    !self.rolls_back() && entry.spec.is_some()
-                }
-                RolloutState::RollingBack | RolloutState::RolledBack => entry.before.is_some(),
-                _ => false,
-            };
-            if is_awaited && let Some(fault) = self.observe(position, entry) {
+            if self.awaits(entry, status.state)
+                && let Some(fault) = self.observe(position, entry)
+            {
                 self.status.state = DeploymentState::Superseded;
-                return self.status.failures.push(DeploymentFailure::new(&entry.name, fault));
+                self.status.failures.push(DeploymentFailure::new(&entry.name, fault));
+                return;
             }
         }
         let is_watching = self.watch_requests(requests);
         if !self.is_blocked() {
             self.check_deadline();
         }
-        let is_blocked = self.is_blocked();
-        let is_going_on = !is_blocked && (is_watching || !self.pending.is_empty());
-        let has_failed = self.status.services.iter().any(|it| it.state == RolloutState::Failed)
-            || (!self.rolls_back()
-                && self
-                    .status
-                    .failures
-                    .iter()
-                    .any(|it| matches!(it.fault, RolloutFault::RequestsFailed { .. })));
-        let is_first = self.deployment.is_first;
-        let has_retained = self.status.services.iter().any(|it| it.state == RolloutState::Retained);
-        if self.rolls_back() || self.actions.iter().all(|it| *it == FailureAction::Continue) {
-            self.status.state = match (is_going_on, has_failed) {
-                (true, _) => self.status.state,
-                (false, true) => DeploymentState::Failed,
-                (false, false) if has_retained => DeploymentState::NotRolledBack,
-                (false, false) if self.rolls_back() => DeploymentState::RolledBack,
-                (false, false) if self.awaits_rounds() => DeploymentState::Running,
-                (false, false) => DeploymentState::Completed,
-            };
-            if is_blocked {
-                self.stop();
+        // A failure during a rollback doesn't interrupt the other services.
+        if !self.rolls_back() && self.actions.iter().any(|it| *it != FailureAction::Continue) {
+            self.apply_failure_action(ids);
+        } else if self.is_blocked() {
+            self.stop();
+        } else if !is_watching && self.pending.is_empty() {
+            self.status.state = self.final_state();
+        }
+    }
+
+    /// Whether the deployment follows the rollout of a service. A removal has none.
+    fn awaits(&self, entry: &DeployedService, state: RolloutState) -> bool {
+        match state {
+            RolloutState::InProgress | RolloutState::Healthy => {
+                !self.rolls_back() && entry.spec.is_some()
             }
-        } else if is_first || self.actions.contains(&FailureAction::Pause) {
+            RolloutState::RollingBack | RolloutState::RolledBack => entry.before.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Reacts to a failure with the action `pause` or `rollback`.
+    fn apply_failure_action(&mut self, ids: &mut IdSource) {
+        // A stack's first deployment has nothing to return to.
+        if self.deployment.is_first || self.actions.contains(&FailureAction::Pause) {
             self.stop();
         } else {
             self.roll_back(ids);
         }
     }
 
+    /// The state of a deployment that waits for no service any more.
+    fn final_state(&mut self) -> DeploymentState {
+        let has_service_in = |state| self.status.services.iter().any(|it| it.state == state);
+        if has_service_in(RolloutState::Failed) {
+            return DeploymentState::Failed;
+        }
+        // An unchanged service has exceeded its error limit, which doesn't mark it as failed.
+        let mut faults = self.status.failures.iter().map(|failure| &failure.fault);
+        if !self.rolls_back() && faults.any(|it| matches!(it, RolloutFault::RequestsFailed { .. }))
+        {
+            return DeploymentState::Failed;
+        }
+        // A service keeps its new image, because that may have changed its data.
+        if has_service_in(RolloutState::Retained) {
+            return DeploymentState::NotRolledBack;
+        }
+        if self.rolls_back() {
+            return DeploymentState::RolledBack;
+        }
+        // A standby copy still lacks the work of a migration.
+        if self.awaits_rounds() {
+            return DeploymentState::Running;
+        }
+        DeploymentState::Completed
+    }
+
     /// Whether each pending service waits for one that has failed, so that nothing can make progress.
     fn is_blocked(&self) -> bool {
+        // In a rollback, the services that have waited for a failed one begin anyway.
+        if self.rolls_back() || self.deployment.is_rollback {
+            return false;
+        }
         let entries = self.deployment.services.iter().zip(&self.status.services);
         let failed = entries.filter(|(_, status)| status.state == RolloutState::Failed);
         let failed = Vec::from_iter(failed.map(|(entry, _)| &entry.name));
-        let is_failed = |it: &Service| failed.contains(&&it.spec.annotations.name);
-        !self.rolls_back()
-            && !self.deployment.is_rollback
-            && !failed.is_empty()
-            && !self.pending.is_empty()
-            && self.pending.iter().all(|(_, it)| awaited_services(self.view, it).any(is_failed))
+        if failed.is_empty() || self.pending.is_empty() {
+            return false;
+        }
+        let is_failed = |service: &Service| failed.contains(&&service.spec.annotations.name);
+        self.pending.iter().all(|(_, service)| awaited_services(self.view, service).any(is_failed))
     }
 
     /// Updates the status of one service. Returns the change by hand that has superseded the deployment.
@@ -181,8 +207,6 @@ impl<'v> Step<'v> {
             return Some(RolloutFault::ServiceStopped);
         }
         let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
-        let is_replaced = service.meta.spec_version != self.deployment.meta.spec_version
-            && !spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
         let update = service.update_status();
         // A node has refused the earlier image, and the service has the newer one again.
         if self.rolls_back()
@@ -194,16 +218,27 @@ impl<'v> Step<'v> {
             self.status.failures.push(DeploymentFailure::new(&entry.name, obstacle));
             return None;
         }
-        if is_replaced {
-            let rollback = update.filter(|it| it.state == UpdateState::RollbackStarted);
-            let Some(rollback) = rollback else { return Some(RolloutFault::ServiceChanged) };
+        let has_our_spec = service.meta.spec_version == self.deployment.meta.spec_version
+            || spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
+        if has_our_spec {
+            self.follow_rollout(position, entry, service);
+            return None;
+        }
+        // The service alone was rolled back, so its release has failed.
+        if let Some(rollback) = update.filter(|it| it.state == UpdateState::RollbackStarted) {
             self.fail(position, rollback.cause.clone().unwrap_or(RolloutFault::ServiceChanged));
             return None;
         }
+        Some(RolloutFault::ServiceChanged)
+    }
+
+    /// Records the progress of a service that has the deployment's spec.
+    fn follow_rollout(&mut self, position: usize, entry: &DeployedService, service: &'v Service) {
         let health = self.health(service);
-        let mut status = self.status.services.get(position)?.clone();
+        let Some(mut status) = self.status.services.get(position).cloned() else { return };
         let drain = health.drain(self.now).or_else(|| self.pruned_drain(&health));
         status.drained_at = drain.map_or(status.drained_at.min(self.now), |it| it.ends);
+        // No rollback undoes the work of a job that has started.
         if !self.rolls_back() && entry.is_one_shot(Some(service)) {
             status.is_irreversible |= health.slots.any_fresh(Task::may_have_started);
         }
@@ -212,25 +247,16 @@ impl<'v> Step<'v> {
         } else {
             Crashes::Tolerated
         };
-        let verdict = match health.verdict(&crashes, self.now) {
-            Verdict::Pending(_) if self.is_half_migrated(service, &health) => {
-                Verdict::Failed(RolloutFault::MigrationInterrupted)
-            }
-            verdict => verdict,
-        };
-        // In a rollback, a sidecar may fail until its earlier primary is back.
-        let is_early = (verdict == Verdict::Healthy || self.rolls_back())
-            && has_yet_to_follow(self.view, service);
-        let verdict = if is_early { Verdict::Pending(None) } else { verdict };
+        let verdict = self.verdict(service, &health, &crashes);
         let is_healthy = verdict == Verdict::Healthy;
         if is_healthy && status.is_irreversible {
             status.completed_at.get_or_insert(self.now);
         }
-        status.state = match (self.rolls_back(), is_healthy) {
-            (false, false) => RolloutState::InProgress,
-            (false, true) => RolloutState::Healthy,
-            (true, false) => RolloutState::RollingBack,
-            (true, true) => RolloutState::RolledBack,
+        status.state = match verdict {
+            Verdict::Healthy if self.rolls_back() => RolloutState::RolledBack,
+            Verdict::Healthy => RolloutState::Healthy,
+            _ if self.rolls_back() => RolloutState::RollingBack,
+            _ => RolloutState::InProgress,
         };
         self.status.services[position] = status;
         self.progress += health.slots.ready().min(health.slots.desired) + u64::from(is_healthy);
@@ -243,11 +269,27 @@ impl<'v> Step<'v> {
                 self.pending.push((position, service));
             }
             Verdict::Failed(fault) => {
-                self.crashed.extend(matches!(crashes, Crashes::Fatal(_)).then_some(service));
+                if matches!(crashes, Crashes::Fatal(_)) {
+                    self.crashed.push(service);
+                }
                 self.fail(position, fault);
             }
         }
-        None
+    }
+
+    /// The verdict of `health`, with the rules that only apply in a deployment.
+    fn verdict(&self, service: &'v Service, health: &Health<'v>, crashes: &Crashes<'_>) -> Verdict {
+        let verdict = health.verdict(crashes, self.now);
+        if matches!(verdict, Verdict::Pending(_)) && self.is_half_migrated(service, health) {
+            return Verdict::Failed(RolloutFault::MigrationInterrupted);
+        }
+        // A sidecar isn't done before it has joined the new tasks of its primary. In a rollback, it may
+        // also fail until its earlier primary is back.
+        let depends_on_primary = verdict == Verdict::Healthy || self.rolls_back();
+        if depends_on_primary && has_yet_to_follow(self.view, service) {
+            return Verdict::Pending(None);
+        }
+        verdict
     }
 
     /// Judges the requests of the services that have a limit. Returns whether a watch goes on.
@@ -342,12 +384,11 @@ impl<'v> Step<'v> {
     fn report(&mut self, name: &str, fault: RolloutFault) {
         let service = service_of(self.view, self.deployment.stack(), name);
         let tasks = service.into_iter().flat_map(|it| self.view.tasks_of_service(&it.id));
-        let ended = tasks.filter(|it| {
-            (it.ended_by_itself() || stays_interrupted(it))
-                && it.status.applied_at >= self.deployment.meta.created_at
-        });
-        let task =
-            ended.max_by_key(|it| (it.status.state != TaskState::Complete, it.status.applied_at));
+        let ended = tasks.filter(|task| task.ended_by_itself() || stays_interrupted(task));
+        let ended = ended.filter(|task| task.status.applied_at >= self.deployment.meta.created_at);
+        // A task that has failed explains more than a later one that has completed.
+        let task = ended
+            .max_by_key(|task| (task.status.state != TaskState::Complete, task.status.applied_at));
         let task = task.map(|task| task.id);
         let is_of_rollback = self.rolls_back();
         let failure =

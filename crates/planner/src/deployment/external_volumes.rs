@@ -68,9 +68,11 @@ fn first_missing(view: &Snapshot, spec: &ServiceSpec, external: &[String]) -> Op
 /// The existing volume that the user probably means. A deployer only learns the names of its own stack.
 fn suggestion(view: &Snapshot, wanted: &str, stack: &str, caller: &Caller) -> Option<String> {
     let tracked = view.volumes().filter(|it| caller.is_admin() || it.stack == stack);
-    let reported = view.nodes().flat_map(|it| &it.volumes).filter(|_| caller.is_admin());
-    let names = tracked.map(|it| it.name()).chain(reported.map(|it| it.name.as_str()));
-    let names = BTreeSet::from_iter(names);
+    let mut names = BTreeSet::from_iter(tracked.map(|it| it.name()));
+    if caller.is_admin() {
+        let reported = view.nodes().flat_map(|node| &node.volumes);
+        names.extend(reported.map(|it| it.name.as_str()));
+    }
     // Compose puts the project's name before a volume that isn't external, and users forget that prefix.
     let prefixed = || {
         let is_prefixed =

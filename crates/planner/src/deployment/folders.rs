@@ -64,23 +64,27 @@ impl FolderPlan {
         user: &FolderUse<'_>,
         here: &Node,
     ) {
-        let is_elsewhere = |it: &&FolderUse<'_>| match Home::of(view, it) {
-            Some(home) => !home.is(here.id),
-            None => it.is_placed && !constraint::met(it.constraints, here),
-        };
-        match Home::of(view, user) {
-            _ if user.is_placed => {}
-            Some(home) if !home.is(here.id) => {
+        if user.is_placed {
+            return;
+        }
+        if let Some(home) = Home::of(view, user) {
+            // An earlier `swarm up` has tied the service to another node.
+            if !home.is(here.id) {
                 let has_files = user.folders.iter().any(|it| !it.is_device);
                 let what = if has_files { "files" } else { "devices" };
                 let here = hostname(here);
                 self.warnings
                     .push(format!("{home}: it stays there, and does not see the {what} on {here}"));
             }
-            None if !group(users, user, |_| true).iter().any(is_elsewhere) => {
-                self.write(user.tie(here.id, &here.description.hostname));
-            }
-            _ => {}
+            return;
+        }
+        // A tie to this node would separate the service from those that share its folders elsewhere.
+        let is_elsewhere = |other: &&FolderUse<'_>| match Home::of(view, other) {
+            Some(home) => !home.is(here.id),
+            None => other.is_placed && !constraint::met(other.constraints, here),
+        };
+        if !group(users, user, |_| true).iter().any(is_elsewhere) {
+            self.write(user.tie(here.id, &here.description.hostname));
         }
     }
 
@@ -213,18 +217,30 @@ fn check_paths(
     here: &Node,
 ) -> Result<(), String> {
     let ties = view.folder_ties(user.stack);
-    let is_new =
-        |new: &&HostFolder| ties.iter().flat_map(|it| &it.folders).all(|it| !it.overlaps(new));
-    for tie in ties.iter().filter(|tie| view.tied_node(tie).is_none_or(|it| it.id != here.id)) {
+    let is_new = |folder: &&HostFolder| {
+        ties.iter().flat_map(|tie| &tie.folders).all(|tied| !tied.overlaps(folder))
+    };
+    for tie in ties {
+        if view.tied_node(tie).is_some_and(|node| node.id == here.id) {
+            continue;
+        }
         let is_own = tie.service == user.service && user.is_held_by(tie);
-        if !is_own && users.iter().any(|it| it.service == tie.service) {
+        // The tie of a service that the files lack still counts: this service may be its new name.
+        if !is_own && users.iter().any(|other| other.service == tie.service) {
             continue;
         }
         for new in user.folders.iter().filter(|it| !it.is_device).filter(is_new) {
             let is_same = |old: &&HostFolder| {
-                let has_name = Path::new(&old.path).file_name() == Path::new(&new.path).file_name();
-                old.target == new.target
-                    && (is_own && !user.is_placed || has_name && old.is_writable)
+                if old.target != new.target {
+                    return false;
+                }
+                // Only this tie keeps the service on the other node.
+                if is_own && !user.is_placed {
+                    return true;
+                }
+                // The same data folder, in a project folder with another path.
+                old.is_writable
+                    && Path::new(&old.path).file_name() == Path::new(&new.path).file_name()
             };
             let Some(old) = tie.folders.iter().find(is_same) else { continue };
             return Err(format!(

@@ -100,7 +100,11 @@ impl<'v> Health<'v> {
 
     pub(super) fn verdict(&self, crashes: &Crashes<'_>, now: ClusterTime) -> Verdict {
         let must_complete = self.slots.rule.must_complete;
-        if self.service.is_stopped() || self.service.waits_for_schedule() && !must_complete {
+        if self.service.is_stopped() {
+            return Verdict::Healthy;
+        }
+        // A scheduled job has nothing to prove until its next run.
+        if self.service.waits_for_schedule() && !must_complete {
             return Verdict::Healthy;
         }
         if let Some(fault) = cut_short(self.service) {
@@ -110,6 +114,7 @@ impl<'v> Health<'v> {
             return Verdict::Failed(RolloutFault::ImageAwaitsRequest { why });
         }
         let stable_at = self.stable_at_all();
+        // The work is done, whatever has failed on the way.
         if must_complete && stable_at.is_some() {
             return Verdict::Healthy;
         }
@@ -119,19 +124,32 @@ impl<'v> Health<'v> {
         if let Crashes::Fatal(task) = crashes {
             return Verdict::Failed(failed(self.service, task, self.crashes.len()));
         }
-        let may_fail = stable_at.is_none() && !self.stays_paused;
-        if let Some(task) = self.hopeless_task(crashes).filter(|_| may_fail) {
-            return Verdict::Failed(self.describe(task));
+        if let Some(at) = stable_at {
+            return self.verdict_when_ready(at, now);
         }
-        match stable_at.filter(|_| !self.service.is_updating() && !self.has_leaving_task()) {
-            Some(at) if !is_over(at, self.watch(), now) => Verdict::Pending(Some(at)),
-            // The leader is about to write the verdicts, or this manager's clock is ahead of the leader's.
-            Some(_) if self.slots.awaits_verdict() => {
-                Verdict::Pending(Some(now.after(verdicts::INTERVAL)))
-            }
-            Some(_) => Verdict::Healthy,
+        // The failing tasks of an earlier, paused update aren't the fault of this change.
+        if self.stays_paused {
+            return Verdict::Pending(None);
+        }
+        match self.hopeless_task(crashes) {
+            Some(task) => Verdict::Failed(self.describe(task)),
             None => Verdict::Pending(None),
         }
+    }
+
+    /// The verdict once every slot is ready.
+    fn verdict_when_ready(&self, stable_at: ClusterTime, now: ClusterTime) -> Verdict {
+        if self.service.is_updating() || self.has_leaving_task() {
+            return Verdict::Pending(None);
+        }
+        if !is_over(stable_at, self.watch(), now) {
+            return Verdict::Pending(Some(stable_at));
+        }
+        // The leader is about to write the verdicts, or this manager's clock is ahead of the leader's.
+        if self.slots.awaits_verdict() {
+            return Verdict::Pending(Some(now.after(verdicts::INTERVAL)));
+        }
+        Verdict::Healthy
     }
 
     /// The status of the update if it has paused, or has left tasks without a node since the change.
@@ -150,12 +168,16 @@ impl<'v> Health<'v> {
 
     /// Why an update has failed: the last failed task if that has paused it, or else what it has recorded.
     fn fault_of(&self, update: &UpdateStatus) -> RolloutFault {
-        let is_paused = update.state.is_paused();
-        let last = self.slots.failed_tasks().max_by_key(|task| task.status.applied_at);
-        let last = last.filter(|task| is_paused && task.status.applied_at >= self.since);
-        let recorded = update.cause.as_ref().filter(|_| is_paused).or(update.obstacle.as_ref());
-        let fault = last.map(|task| self.describe(task)).or(recorded.cloned());
-        fault.unwrap_or(RolloutFault::TasksFailed { count: 1, cause: None })
+        if update.state.is_paused() {
+            let last = self.slots.failed_tasks().max_by_key(|task| task.status.applied_at);
+            if let Some(task) = last.filter(|task| task.status.applied_at >= self.since) {
+                return self.describe(task);
+            }
+            if let Some(cause) = &update.cause {
+                return cause.clone();
+            }
+        }
+        update.obstacle.clone().unwrap_or(RolloutFault::TasksFailed { count: 1, cause: None })
     }
 
     /// The last task of a slot that has no attempt left, or has failed too often.
@@ -182,6 +204,10 @@ impl<'v> Health<'v> {
     /// the change at the earliest. A deployment has a deadline of its own.
     pub(super) fn overdue(&self, now: ClusterTime) -> Option<Verdict> {
         let rule = &self.slots.rule;
+        // A job only has to complete, and a running update judges its tasks itself.
+        if rule.must_complete || self.service.is_updating() {
+            return None;
+        }
         let task = self.slots.fresh_tasks().find(|task| {
             let is_late = now.since(task.status.applied_at.max(self.since)) >= rule.probe_limit;
             task.wanted() && task.fails_probe() && !task.verdict.is_pending() && is_late
@@ -191,8 +217,7 @@ impl<'v> Health<'v> {
             deadline: rule.probe_limit,
             cause: task.status.fault.clone().map(Box::new),
         };
-        let is_judged = !rule.must_complete && !self.service.is_updating();
-        is_judged.then_some(Verdict::Failed(fault))
+        Some(Verdict::Failed(fault))
     }
 
     /// What a service that is not healthy waits for; `None` if that is unknown.
@@ -243,25 +268,28 @@ impl<'v> Health<'v> {
     /// The warning of a task that was created since the change, with its node, that no task is ready,
     /// and that the release lacks its restore point. Empty without any of these.
     pub(super) fn warning(&self) -> String {
-        let mut new = self.slots.fresh_tasks().filter(|it| it.meta.created_at >= self.since);
-        let text = new.find(|it| !it.status.warnings.is_empty()).and_then(|task| {
-            let host = &self.view.node(&task.node?)?.description.hostname;
-            // Viewers get this text, and redaction doesn't search strings.
-            let warnings = task.status.warnings.iter();
-            let messages = warnings.map(|it| it.to_fault().without_output().with_advice());
-            Some(format!("node {host}: {}", Vec::from_iter(messages).join("; ")))
-        });
+        let mut warnings = Vec::from_iter(self.task_warning());
         let mut running =
             self.tasks().filter(|it| it.status.state == TaskState::Running).peekable();
-        let refuses = running.peek().is_some() && running.all(|it| it.fails_readiness());
-        let not_ready = refuses.then(|| {
+        if running.peek().is_some() && running.all(|it| it.fails_readiness()) {
             let name = &self.service.spec.annotations.name;
-            format!(
+            warnings.push(format!(
                 "no task passes its readiness check yet, so connections are refused; see `swarm service ps {name}`"
-            )
-        });
-        let of_point = release_point::warnings(self.view, self.service);
-        Vec::from_iter(text.into_iter().chain(not_ready).chain(of_point)).join("; ")
+            ));
+        }
+        warnings.extend(release_point::warnings(self.view, self.service));
+        warnings.join("; ")
+    }
+
+    /// The warnings of the first new task that has any, with its node.
+    fn task_warning(&self) -> Option<String> {
+        let mut new = self.slots.fresh_tasks().filter(|task| task.meta.created_at >= self.since);
+        let task = new.find(|task| !task.status.warnings.is_empty())?;
+        let host = &self.view.node(&task.node?)?.description.hostname;
+        // Viewers get this text, and redaction doesn't search strings.
+        let warnings = task.status.warnings.iter();
+        let messages = warnings.map(|it| it.to_fault().without_output().with_advice());
+        Some(format!("node {host}: {}", Vec::from_iter(messages).join("; ")))
     }
 
     /// When all slots are stable; `None` while one is not ready.
@@ -313,18 +341,28 @@ impl<'v> Health<'v> {
     /// Whether a task has an order to stop or is about to get one, on a node that can report its end.
     pub(super) fn has_leaving_task(&self) -> bool {
         let reporting_node = |task: &Task| {
-            let node = task.node.filter(|_| task.may_run()).and_then(|node| self.view.node(&node));
-            node.filter(|node| node.status.state == NodeState::Ready)
+            if !task.may_run() {
+                return None;
+            }
+            self.view.node(&task.node?).filter(|node| node.status.state == NodeState::Ready)
         };
-        let is_excluded = |task: &Task| {
-            reporting_node(task).is_some_and(|node| node.spec.availability != Availability::Pause)
-        };
-        let mut elsewhere = self.slots.elsewhere.iter().flat_map(Slot::wanted);
+        if self.tasks().any(|task| !task.wanted() && reporting_node(task).is_some()) {
+            return true;
+        }
+        // After a rename, the tasks of the old service serve until the new ones have their verdicts.
         let predecessors = self.service.predecessors.iter();
         let mut renamed = predecessors.flat_map(|id| self.view.tasks_of_service(id));
-        self.tasks().any(|task| !task.wanted() && reporting_node(task).is_some())
-            || renamed.any(|task| task.wanted()) && !self.slots.awaits_verdict()
-            || !self.service.is_paused() && elsewhere.any(is_excluded)
+        if renamed.any(|task| task.wanted()) && !self.slots.awaits_verdict() {
+            return true;
+        }
+        if self.service.is_paused() {
+            return false;
+        }
+        // A task is on a node that should no longer have one. A paused node keeps its tasks.
+        let mut elsewhere = self.slots.elsewhere.iter().flat_map(Slot::wanted);
+        elsewhere.any(|task| {
+            reporting_node(task).is_some_and(|node| node.spec.availability != Availability::Pause)
+        })
     }
 
     /// How long a task must run: the monitor period, after the longest run of a crashed task. A long run gets a

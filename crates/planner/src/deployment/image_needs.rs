@@ -92,7 +92,10 @@ pub fn specs_with_earlier_images(view: &Snapshot, deployment: &Deployment) -> Ve
     }
     let specs = deployment.services.iter().filter_map(|entry| {
         let present = service_of(view, deployment.stack(), &entry.name);
-        let spec = entry.spec.as_ref().filter(|_| !entry.is_one_shot(present))?;
+        if entry.is_one_shot(present) {
+            return None;
+        }
+        let spec = entry.spec.as_ref()?;
         match present {
             Some(present) if present.spec.image() == spec.image() => None,
             Some(present) => Some(with_current_login(spec.clone(), &present.spec)),

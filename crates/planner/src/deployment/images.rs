@@ -5,13 +5,13 @@
 //! because a client could miss a concurrent rollback.
 
 use swarm_state::Snapshot;
-use swarm_types::Service;
 use swarm_types::host_access::service_host_access;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
+use swarm_types::{Deployment, Service};
 
 use super::restore::spec_at_fork;
 use super::view::drifted_services;
@@ -165,25 +165,41 @@ pub(super) fn released_spec<'v>(
     let name = &service.spec.annotations.name;
     let all = Vec::from_iter(view.deployments_of(present.annotations.stack()));
     let Some(last) = all.last() else { return Some(present) };
-    let is_left = last.service(name).is_some_and(|(entry, _)| {
+    // A server, or a job whose image was changed by hand, runs what its spec says.
+    let is_deployed_job = last.service(name).is_some_and(|(entry, _)| {
         entry.is_one_shot(Some(service))
-            && entry.spec.as_ref().is_some_and(|it| it.image() == present.image())
+            && entry.spec.as_ref().is_some_and(|spec| spec.image() == present.image())
     });
+    if !is_deployed_job {
+        return Some(present);
+    }
     // A service that has written to its volume keeps the newer image, and so does a job with that image.
     let is_retained = last.entries().any(|(entry, status)| {
         status.state == RolloutState::Retained
-            && entry.spec.as_ref().is_some_and(|it| digest(it) == digest(present))
+            && entry.spec.as_ref().is_some_and(|spec| digest(spec) == digest(present))
     });
-    if !is_left || is_retained {
+    if is_retained {
         return Some(present);
     }
+    released_job_spec(all.into_iter().rev().map(AsRef::as_ref), name)
+}
+
+/// The spec of a job in the last deployment that changed it and that no rollback has undone.
+fn released_job_spec<'v>(
+    newest_first: impl Iterator<Item = &'v Deployment>,
+    name: &str,
+) -> Option<&'v ServiceSpec> {
     // The newest revision that may count, and whether a rollback has been passed.
     let mut limit = u64::MAX;
     let mut is_past_rollback = false;
     let mut released = None;
-    for deployment in all.into_iter().rev() {
-        let has_completed = deployment.status.state == DeploymentState::Completed;
-        if deployment.revision > limit || is_past_rollback && !has_completed {
+    for deployment in newest_first {
+        // A manual rollback has skipped this revision.
+        if deployment.revision > limit {
+            continue;
+        }
+        // A rollback only returns to a completed revision.
+        if is_past_rollback && deployment.status.state != DeploymentState::Completed {
             continue;
         }
         if deployment.is_rollback {

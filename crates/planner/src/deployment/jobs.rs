@@ -37,13 +37,13 @@ pub(crate) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
         if let Some(task) = tasks.find(|task| task.may_have_process()) {
             let node = task.node.and_then(|node| view.node(&node));
             let host = node.map_or("a removed node", |node| &node.description.hostname);
-            return Err(match node.filter(|_| view.is_lost(task)) {
-                Some(node) => format!(
+            return Err(match node {
+                Some(node) if view.is_lost(task) => format!(
                     "migration {name} may still run on {host}, which is down; if the node does not \
                      return, run `{}`",
                     removal_command(view, node)
                 ),
-                None => format!(
+                _ => format!(
                     "migration {name} runs on {host}; wait for its end, or if it hangs, run `swarm service \
                      rm {name}` (may leave its data half migrated)"
                 ),

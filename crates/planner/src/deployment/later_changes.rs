@@ -18,8 +18,11 @@ impl<'s> LaterChanges<'s> {
         let own = service.revision(number);
         let has_scaled = own.is_some_and(|it| it.scales);
         let has_only_scaled = own.is_some_and(|it| it.scales && !it.kind.changes_release());
-        let supersedes = |it: &&Revision| {
-            it.kind.changes_release() && !has_only_scaled || it.scales && has_scaled
+        let supersedes = |later: &&Revision| {
+            if later.scales && has_scaled {
+                return true;
+            }
+            later.kind.changes_release() && !has_only_scaled
         };
         let later = || service.revisions.iter().filter(|it| it.number > number);
         Self {

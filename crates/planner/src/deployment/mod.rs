@@ -171,12 +171,17 @@ fn service_of<'v>(view: &'v Snapshot, stack: &str, name: &str) -> Option<&'v Ser
 
 /// True if the managers have restored the specs from before this deployment, even if those specs then failed.
 fn is_undone(deployment: &Deployment) -> bool {
-    let mut services = deployment.status.services.iter();
-    matches!(
-        deployment.status.state,
+    let status = &deployment.status;
+    if matches!(
+        status.state,
         DeploymentState::RollingBack | DeploymentState::RolledBack | DeploymentState::NotRolledBack
-    ) || services.any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
-        || deployment.status.failures.iter().any(|it| {
-            it.is_of_rollback && !matches!(it.fault, RolloutFault::RollbackRefused { .. })
+    ) {
+        return true;
+    }
+    // The rollback has failed or was superseded, after it had written the earlier specs.
+    let mut services = status.services.iter();
+    services.any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
+        || status.failures.iter().any(|failure| {
+            failure.is_of_rollback && !matches!(failure.fault, RolloutFault::RollbackRefused { .. })
         })
 }

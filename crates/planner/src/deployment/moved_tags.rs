@@ -88,18 +88,25 @@ pub(super) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<Stri
             kept.push(None);
             continue;
         };
-        let is_current = runs_same_manifests(view, spec, lookup, held.image());
         let doubt = doubt(view, stack, spec, lookup, held);
-        if !is_current && !lookup.pulls {
-            if let Some(doubt) = doubt {
-                return Err(untrusted(spec, held, doubt));
-            }
-            // Without a digest the lookup has failed, and the client says so.
-            if spec.image().contains('@') {
-                outdated.entry(familiar(spec.image())).or_default().push(&spec.annotations.name);
-            }
+        // The tag has only moved for other platforms, so a new digest would restart the tasks for nothing.
+        if runs_same_manifests(view, spec, lookup, held.image()) {
+            kept.push(doubt.is_none().then_some(held));
+            continue;
         }
-        kept.push((doubt.is_none() && (is_current || !lookup.pulls)).then_some(held));
+        // The user has asked for the newer image.
+        if lookup.pulls {
+            kept.push(None);
+            continue;
+        }
+        if let Some(doubt) = doubt {
+            return Err(untrusted(spec, held, doubt));
+        }
+        // Without a digest the lookup has failed, and the client says so.
+        if spec.image().contains('@') {
+            outdated.entry(familiar(spec.image())).or_default().push(&spec.annotations.name);
+        }
+        kept.push(Some(held));
     }
     let warnings = outdated.into_iter().map(|(image, services)| {
         format!(
@@ -197,13 +204,16 @@ fn runs_same_manifests(
 /// The nodes of the service's tasks. If a task has yet to get a node, all nodes that the constraints allow.
 fn nodes_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Node> {
     let is_allowed = |node: &&Node| constraint::met(&spec.task.placement.constraints, node);
-    let service = view.service_by_name(&spec.annotations.name).filter(|_| !spec.mode.is_global());
+    let allowed = || view.nodes().map(AsRef::as_ref).filter(is_allowed).collect::<Vec<&Node>>();
+    if spec.mode.is_global() {
+        return allowed();
+    }
+    let service = view.service_by_name(&spec.annotations.name);
     let tasks = service.into_iter().flat_map(|it| view.tasks_of_service(&it.id));
     let assigned: Option<Vec<&Node>> = tasks
         .filter(|it| it.wanted())
         .map(|task| view.node(&task.node?).map(AsRef::as_ref).filter(is_allowed))
         .collect();
-    let allowed = || view.nodes().map(AsRef::as_ref).filter(is_allowed).collect();
     assigned.filter(|it| !it.is_empty()).unwrap_or_else(allowed)
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::notice::Notices;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange};
+use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
@@ -140,23 +141,7 @@ impl ObjectChanges {
                     return Err(DeployError::NameTaken { kind, name });
                 }
                 (Some(found), false) => {
-                    let [present, wanted] = [&found.spec, &network.spec].map(|spec| {
-                        let mut spec = spec.clone();
-                        spec.annotations.labels.remove(EXTERNAL_LABEL);
-                        spec.annotations.fields.outlives_stack = false;
-                        spec
-                    });
-                    self.warnings.extend((present != wanted).then(|| {
-                        let also = if found.spec.annotations.fields.outlives_stack {
-                            " and the network"
-                        } else {
-                            ""
-                        };
-                        format!(
-                            "network {name} keeps its settings, which differ from the file: \
-                             remove the stack{also} to change them"
-                        )
-                    }));
+                    self.warnings.extend(kept_settings(&found.spec, &network.spec));
                     found.id
                 }
                 (None, false) => {
@@ -248,6 +233,25 @@ impl ObjectChanges {
     }
 }
 
+/// The warning for an existing network whose settings differ from the file. A deploy doesn't change them.
+fn kept_settings(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<String> {
+    let unmarked = |spec: &NetworkSpec| {
+        let mut spec = spec.clone();
+        spec.annotations.labels.remove(EXTERNAL_LABEL);
+        spec.annotations.fields.outlives_stack = false;
+        spec
+    };
+    if unmarked(present) == unmarked(wanted) {
+        return None;
+    }
+    let name = &wanted.annotations.name;
+    let also = if present.annotations.fields.outlives_stack { " and the network" } else { "" };
+    Some(format!(
+        "network {name} keeps its settings, which differ from the file: \
+         remove the stack{also} to change them"
+    ))
+}
+
 /// Whether the files still have the `next` version of an earlier deployment, and a user has given its name
 /// to the `present` one.
 fn undoes_rotation(
@@ -256,14 +260,19 @@ fn undoes_rotation(
     present: ObjectId,
     next: ObjectId,
 ) -> bool {
+    if present == next {
+        return false;
+    }
     let deployments = || view.deployments_of(wanted.stack());
-    let mut specs = deployments().flat_map(|it| &it.services).filter_map(|it| it.spec.as_ref());
     let rotations = deployments().flat_map(|it| &it.versions);
     let last =
         rotations.filter(|it| it.name == wanted.name && it.after.kind() == next.kind()).last();
-    present != next
-        && !last.is_some_and(|it| it.after == present || it.before == present)
-        && specs.any(|spec| spec.task.payloads().any(|id| id == next))
+    // The present version has its name from a deployment or from its rollback, not from a user.
+    if last.is_some_and(|it| it.after == present || it.before == present) {
+        return false;
+    }
+    let mut specs = deployments().flat_map(|it| &it.services).filter_map(|it| it.spec.as_ref());
+    specs.any(|spec| spec.task.payloads().any(|id| id == next))
 }
 
 /// Makes each reference to a secret or config lead to the version that has its name.

@@ -1,7 +1,10 @@
 //! The rules of `swarm up SERVICE`: the other services of the stack stay as they are.
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState, VersionChange};
+use swarm_types::Service;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, PlannedObject, RolloutState, VersionChange,
+};
 use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
@@ -68,13 +71,7 @@ pub(super) fn check_unnamed(
     };
     let failed = newest(view, &stack.name).filter(|it| it.status.state == DeploymentState::Failed);
     for (entry, status) in failed.iter().flat_map(|it| it.entries()) {
-        let is_new = entry.action == DeployAction::Create
-            || entry.before.as_ref().zip(entry.spec.as_ref()).is_some_and(|(old, new)| old != new);
-        let is_unproven = matches!(status.state, RolloutState::InProgress | RolloutState::Failed);
-        let is_in_place = service_of(view, &stack.name, &entry.name)
-            .zip(entry.spec.as_ref())
-            .is_some_and(|(service, spec)| is_same_release(service, spec));
-        if is_new && is_unproven && is_in_place && !is_named(stack, &entry.name) {
+        if !is_named(stack, &entry.name) && has_unproven_spec(view, stack, entry, status.state) {
             return refuse(&entry.name, "its last release has not completed");
         }
     }
@@ -82,12 +79,38 @@ pub(super) fn check_unnamed(
     let needed = changed.filter_map(|it| it.spec.as_ref()).flat_map(|it| &it.depends_on);
     for dependency in needed.filter(|it| it.condition == DependencyCondition::Completed) {
         let Some(job) = view.service_by_name(&dependency.service) else { continue };
-        let slots = ServiceSlots::of(view, job);
-        let has_stopped = is_cancelled(view, job) || is_finished(view, job);
-        let is_missing = has_stopped && slots.ready() < slots.desired || is_undone(view, job);
-        if is_missing && !is_named(stack, &dependency.service) {
+        if !is_named(stack, &dependency.service) && needs_another_run(view, job) {
             return refuse(&dependency.service, "this migration has not completed");
         }
     }
     Ok(())
+}
+
+/// Whether the service still has a new spec from a failed deployment, and hasn't become healthy with it.
+fn has_unproven_spec(
+    view: &Snapshot,
+    stack: &StackSpec,
+    entry: &DeployedService,
+    state: RolloutState,
+) -> bool {
+    if !matches!(state, RolloutState::InProgress | RolloutState::Failed) {
+        return false;
+    }
+    let Some(spec) = &entry.spec else { return false };
+    let is_changed = entry.before.as_ref().is_some_and(|before| before != spec);
+    if entry.action != DeployAction::Create && !is_changed {
+        return false;
+    }
+    service_of(view, &stack.name, &entry.name).is_some_and(|it| is_same_release(it, spec))
+}
+
+/// Whether a migration's work is missing, and only a deploy would start it again.
+fn needs_another_run(view: &Snapshot, job: &Service) -> bool {
+    // A restore has taken the data back to before the run.
+    if is_undone(view, job) {
+        return true;
+    }
+    let slots = ServiceSlots::of(view, job);
+    let has_stopped = is_cancelled(view, job) || is_finished(view, job);
+    has_stopped && slots.ready() < slots.desired
 }

@@ -25,17 +25,24 @@ pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployme
         all.iter().any(|it| it.revision > revision && !it.versions.is_empty() && !is_undone(it))
     };
     let mut completed = earlier.iter().rev().copied().filter(|it| has_completed(it));
-    let newest = completed.clone().next();
-    let other = completed
-        .find(|it| is_undone(last) || has_rotated_since(it.revision) || !has_same_specs(it, last));
-    if other.is_none() && newest.is_some() && has_completed(last) {
+    let Some(newest) = completed.clone().next() else { return Ok(None) };
+    if is_undone(last) {
+        return Ok(Some(newest));
+    }
+    let differs = |earlier: &&Deployment| {
+        has_rotated_since(earlier.revision) || !has_same_specs(earlier, last)
+    };
+    if let Some(other) = completed.find(differs) {
+        return Ok(Some(other));
+    }
+    if has_completed(last) {
         return Err(format!(
             "all its completed revisions are identical to what is deployed now; see \
              `swarm stack status --all {}`",
             last.stack()
         ));
     }
-    Ok(other.or(newest))
+    Ok(Some(newest))
 }
 
 /// The revision that undoes a failed deployment; `None` if no earlier one has completed.

@@ -110,7 +110,6 @@ impl<'v> Release<'v> {
     /// `is_declared`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
         let mut status = ServiceStatus::default();
-        let last = newest(self.view, self.stack);
         let removed = || self.unfinished(&entry.name, None).map(|(it, _)| it.kind);
         entry.kind = present.map(|it| it.kind).or_else(removed).unwrap_or_default();
         entry.is_declared = self.declared.contains(&entry.name);
@@ -123,17 +122,7 @@ impl<'v> Release<'v> {
                 status.state = RolloutState::Cancelled;
             }
         } else {
-            // A first deployment has no earlier specs, and the specs of a rollback have completed before.
-            let is_inherited = last.is_some_and(|it| !it.is_first && !it.is_rollback);
-            let unfinished = self.unfinished(&entry.name, present).filter(|_| is_inherited);
-            // A service that a rollback had to leave on its newer image stays marked until its image changes.
-            let retained = entry.spec.as_ref().and_then(|spec| self.retained(spec));
-            let unfinished = unfinished.or(retained.filter(|(it, _)| {
-                it.before
-                    .as_ref()
-                    .zip(present)
-                    .is_some_and(|(spec, service)| self.view.can_take(service.id, spec))
-            }));
+            let unfinished = self.continued(&entry, present);
             entry.before = match unfinished {
                 Some((earlier, _)) => earlier.before.clone(),
                 None => present.map(|service| proven_spec(self.view, service).clone()),
@@ -145,6 +134,25 @@ impl<'v> Release<'v> {
             };
         }
         self.services.insert(entry.name.clone(), (entry, status));
+    }
+
+    /// The entry of the last deployment whose rollback target the new `entry` takes over.
+    fn continued(
+        &self,
+        entry: &DeployedService,
+        present: Option<&Service>,
+    ) -> Option<(&'v DeployedService, &'v ServiceStatus)> {
+        let last = newest(self.view, self.stack)?;
+        // A first deployment has no earlier specs, and the specs of a rollback have completed before.
+        if !last.is_first
+            && !last.is_rollback
+            && let Some(unfinished) = self.unfinished(&entry.name, present)
+        {
+            return Some(unfinished);
+        }
+        // A service that a rollback had to leave on its newer image stays marked until its image changes.
+        let (earlier, status) = self.retained(entry.spec.as_ref()?)?;
+        self.view.can_take(present?.id, earlier.before.as_ref()?).then_some((earlier, status))
     }
 
     /// Records a service that stays as it is.
@@ -202,46 +210,83 @@ impl<'v> Release<'v> {
         if header.target_revision.is_some() {
             self.stay_stopped();
         }
-        let entries = self.services.values().map(|(entry, _)| entry).collect();
-        let mut effect = Effect::of(view, &self.all_changes())?.with_files(Files { entries });
-        effect.declarer = self.declarer;
-        let mut review = review(&effect, policy)?;
-        drop(effect);
-        if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
-            return Err(DeployError::Conflict { object, message });
-        }
+        let review = self.review(policy)?;
         let (mut plan, after) = self.plan(review);
         declared_volumes::add_to(&mut plan, view, &after);
         self.await_sidecars(&after);
-        for (entry, status) in self.services.values_mut() {
-            let Some(service) = after.service_by_name(&entry.name) else { continue };
-            // A cancelled run stays a one-shot, also if the rollback has removed its dependents.
-            let is_cancelled = status.state == RolloutState::Cancelled;
-            entry.kind = if is_cancelled {
-                ServiceKind::OneShot
-            } else {
-                corrected_kind(&after, service, self.now)
-            };
-        }
-        let is_same = plan.objects.is_empty()
-            && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep)
-            && !self.changes_undone_jobs()
-            && !self.declares_more_writers();
+        self.decide_kinds(&after);
+        let is_same = plan.objects.is_empty() && self.keeps_services();
         let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
         plan.objects.extend(entries.flatten());
         plan.data_effects.extend(data_effects::of(view, &after, &plan.objects));
         plan.data_effects.sort();
         plan.data_effects.dedup();
         plan.target_revision = header.target_revision.unwrap_or_default();
-        let last = newest(view, stack);
-        let is_settled = last.is_some_and(|it| match it.status.state {
-            DeploymentState::RolledBack => header.target_revision.is_some(),
-            state => state == DeploymentState::Completed,
-        });
-        if is_same && is_settled || services_of(&after, stack).is_empty() {
+        if is_same && self.is_settled(&header) {
+            return Ok(plan);
+        }
+        // The stack has no service left whose rollout a deployment could follow.
+        if services_of(&after, stack).is_empty() {
             return Ok(plan);
         }
         self.await_started(&after);
+        self.add_deployment(&mut plan, header, &after)?;
+        Ok(plan)
+    }
+
+    /// Reviews all changes as a whole, and refuses the first conflict.
+    fn review(&self, policy: &ConflictPolicy) -> Result<Review, DeployError> {
+        let entries = self.services.values().map(|(entry, _)| entry).collect();
+        let mut effect = Effect::of(self.view, &self.all_changes())?.with_files(Files { entries });
+        effect.declarer = self.declarer;
+        let mut review = review(&effect, policy)?;
+        if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
+            return Err(DeployError::Conflict { object, message });
+        }
+        Ok(review)
+    }
+
+    /// Records which services are servers and which are one-shots after the changes.
+    fn decide_kinds(&mut self, after: &Snapshot) {
+        for (entry, status) in self.services.values_mut() {
+            let Some(service) = after.service_by_name(&entry.name) else { continue };
+            // A cancelled run stays a one-shot, also if the rollback has removed its dependents.
+            entry.kind = if status.state == RolloutState::Cancelled {
+                ServiceKind::OneShot
+            } else {
+                corrected_kind(after, service, self.now)
+            };
+        }
+    }
+
+    /// Whether a new deployment would record nothing new about the services.
+    fn keeps_services(&self) -> bool {
+        self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep)
+            && !self.changes_undone_jobs()
+            && !self.declares_more_writers()
+    }
+
+    /// Whether the last deployment has ended as the request wants it.
+    fn is_settled(&self, header: &Header) -> bool {
+        match newest(self.view, self.stack).map(|last| last.status.state) {
+            Some(DeploymentState::Completed) => true,
+            // The automatic rollback has done the work of a manual one.
+            Some(DeploymentState::RolledBack) => header.target_revision.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Adds the new deployment. It supersedes an active one, and displaces old revisions with the secrets and
+    /// configs that only they need.
+    fn add_deployment(
+        self,
+        plan: &mut DeployPlan,
+        header: Header,
+        after: &Snapshot,
+    ) -> Result<(), DeployError> {
+        let view = self.view;
+        let stack = self.stack;
+        let last = newest(view, stack);
         let revision = last.map_or(1, |it| it.revision.saturating_add(1));
         let mut changes = Vec::new();
         if let Some(last) = last.filter(|it| it.status.state.is_active()) {
@@ -253,10 +298,10 @@ impl<'v> Release<'v> {
         changes.extend(expired.iter().map(|it| Change::RemoveDeployment(it.id)));
         changes.push(Change::CreateDeployment(Box::new(self.deployment(header, revision))));
         let recorded = after.after(&changes)?;
-        let mut unused = remove_unused_versions(&recorded, stack);
-        unused.extend(remove_unused_archives(view, &recorded, stack));
-        plan.changes.extend(changes.into_iter().chain(unused));
-        Ok(plan)
+        plan.changes.extend(changes);
+        plan.changes.extend(remove_unused_versions(&recorded, stack));
+        plan.changes.extend(remove_unused_archives(view, &recorded, stack));
+        Ok(())
     }
 
     /// In a stack that is stopped, even in part, the services that a rollback creates again are stopped too.
@@ -309,46 +354,30 @@ impl<'v> Release<'v> {
     /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
     fn declares_more_writers(&self) -> bool {
         let view = self.view;
-        let last = newest(self.view, self.stack);
+        let Some(last) = newest(view, self.stack) else { return false };
+        if last.status.state != DeploymentState::Completed {
+            return false;
+        }
         self.declared.iter().any(|name| {
             let Some(service) = view.service_by_name(name) else { return false };
-            let recorded = last.and_then(|it| it.service(name)).map(|(entry, _)| entry);
             let data = |spec: &ServiceSpec| {
                 BTreeSet::from_iter(written(view, service.id, spec).into_keys())
             };
-            let known = recorded.filter(|it| it.is_declared);
-            let known = known.and_then(|it| it.spec.as_ref()).map(data).unwrap_or_default();
-            last.is_some_and(|it| it.status.state == DeploymentState::Completed)
-                && !data(&service.spec).is_subset(&known)
+            let recorded = last.service(name).map(|(entry, _)| entry).filter(|it| it.is_declared);
+            let known = recorded.and_then(|it| it.spec.as_ref()).map(data).unwrap_or_default();
+            !data(&service.spec).is_subset(&known)
         })
     }
 
     /// Makes the deployment wait for each unchanged sidecar that it restarts by replacing the tasks of a
-    /// primary. It does not wait for one that has ended, is meant to end, or has no task to join.
+    /// primary.
     fn await_sidecars(&mut self, after: &Snapshot) {
-        let is_replaced = |primary: &Service| {
-            let entry = self.services.get(&primary.spec.annotations.name);
-            entry.is_some_and(|(it, _)| it.action != DeployAction::Keep)
-                && !replaced_tasks(after, primary).is_empty()
-        };
         let mut awaited = Vec::new();
         for (entry, _) in self.services.values() {
-            let Some(sidecar) = after.service_by_name(&entry.name) else { continue };
-            let primaries = chain(after, &sidecar.spec);
-            if entry.action != DeployAction::Keep
-                || sidecar.kind == ServiceKind::OneShot
-                || sidecar.spec.mode.is_job()
-                || sidecar.is_stopped()
-                || !primaries.iter().copied().any(is_replaced)
+            if entry.action == DeployAction::Keep
+                && let Some(sidecar) = after.service_by_name(&entry.name)
+                && self.restarts_sidecar(after, sidecar)
             {
-                continue;
-            }
-            let desired = ServiceSlots::of(after, sidecar).desired;
-            let stays_up = |service: &Service| {
-                let slots = ServiceSlots::of(after, service);
-                slots.desired >= desired && slots.exhausted().next().is_none()
-            };
-            if desired > 0 && stays_up(sidecar) && primaries.iter().copied().all(stays_up) {
                 awaited.push(DeployedService { action: DeployAction::Await, ..entry.clone() });
             }
         }
@@ -359,12 +388,49 @@ impl<'v> Release<'v> {
         }
     }
 
+    /// Whether the service is a sidecar that will run again beside the new tasks of a primary.
+    fn restarts_sidecar(&self, after: &Snapshot, sidecar: &Service) -> bool {
+        // Its tasks are meant to end.
+        if sidecar.kind == ServiceKind::OneShot || sidecar.spec.mode.is_job() {
+            return false;
+        }
+        if sidecar.is_stopped() {
+            return false;
+        }
+        let primaries = chain(after, &sidecar.spec);
+        let is_replaced = |primary: &Service| {
+            let entry = self.services.get(&primary.spec.annotations.name);
+            entry.is_some_and(|(entry, _)| entry.action != DeployAction::Keep)
+                && !replaced_tasks(after, primary).is_empty()
+        };
+        if !primaries.iter().copied().any(is_replaced) {
+            return false;
+        }
+        // The wait would never end if the sidecar has exited permanently, or lacks a task to join.
+        let desired = ServiceSlots::of(after, sidecar).desired;
+        let stays_up = |service: &Service| {
+            let slots = ServiceSlots::of(after, service);
+            slots.desired >= desired && slots.exhausted().next().is_none()
+        };
+        desired > 0 && stays_up(sidecar) && primaries.iter().copied().all(stays_up)
+    }
+
+    /// Whether the stack has nothing to roll back to.
+    fn is_first(&self) -> bool {
+        let present = services_of(self.view, self.stack);
+        if present.is_empty() {
+            return true;
+        }
+        // The first deployment didn't complete, and all services are still as it left them.
+        newest(self.view, self.stack).is_some_and(|last| last.is_first && is_unfinished(last))
+            && present
+                .into_iter()
+                .all(|(name, service)| self.unfinished(name, Some(service)).is_some())
+    }
+
     fn deployment(self, header: Header, revision: u64) -> Deployment {
         let unfinished = newest(self.view, self.stack).filter(|it| is_unfinished(it));
-        let is_as_left = |(name, it): (&str, &Service)| self.unfinished(name, Some(it)).is_some();
-        let present = services_of(self.view, self.stack);
-        let is_first = present.is_empty()
-            || unfinished.is_some_and(|it| it.is_first) && present.into_iter().all(is_as_left);
+        let is_first = self.is_first();
         let unfinished = unfinished.filter(|it| !it.is_first && !it.is_rollback);
         let (services, statuses) = self.services.into_values().unzip();
         let DeploymentOrigin { id, principal, caller } = header.origin;
@@ -400,8 +466,10 @@ impl<'v> Release<'v> {
 /// target that the service's data forbids doesn't count.
 fn proven_spec<'s>(view: &Snapshot, service: &'s Service) -> &'s ServiceSpec {
     let obstacle = service.update_status().and_then(|it| it.obstacle.as_ref());
-    let may_return = !matches!(obstacle, Some(RolloutFault::DataChanged { .. }));
-    let target = service.previous_spec().filter(|_| service.is_unproven() && may_return);
+    if !service.is_unproven() || matches!(obstacle, Some(RolloutFault::DataChanged { .. })) {
+        return &service.spec;
+    }
+    let target = service.previous_spec();
     target.filter(|spec| view.can_take(service.id, spec)).unwrap_or(&service.spec)
 }
 
@@ -417,11 +485,12 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
         Some(old) => !old.runs_alike(&old.spec, &new.spec),
         None => true,
     };
-    let is_released = entry.action == DeployAction::Await && is_cancelled(view, new) && {
+    // A rollback has cancelled the job's run before its end, and this deploy resumes it.
+    let is_resumed = entry.action == DeployAction::Await && is_cancelled(view, new) && {
         let slots = ServiceSlots::of(after, new);
         slots.ready() < slots.desired
     };
-    object.runs_job = (is_new_run || is_released) && new.blocks_release();
+    object.runs_job = (is_new_run || is_resumed) && new.blocks_release();
     object.starts = old.is_some_and(|it| is_started(it, after));
     object.spec = Some(new.spec.clone());
     if entry.action != DeployAction::Keep {

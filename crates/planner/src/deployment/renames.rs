@@ -40,7 +40,6 @@ fn succeeds(view: &Snapshot, old: &Service, new: &ServiceSpec) -> bool {
         let mut ports = new.endpoint.ports.iter().filter(|it| it.mode == PublishMode::Ingress);
         ports.any(|it| (it.protocol, it.published) == (port.protocol, port.published))
     };
-    (!owners.is_empty() || old.endpoint.ports.iter().any(is_taken_over))
-        && owners.iter().all(|owner| *owner == old.id)
-        && !opens_routes(&old.spec, new)
+    let takes_over = !owners.is_empty() || old.endpoint.ports.iter().any(is_taken_over);
+    takes_over && owners.iter().all(|owner| *owner == old.id) && !opens_routes(&old.spec, new)
 }

@@ -126,8 +126,11 @@ impl Look<'_> {
                 Phase::Mixed => watch.baseline.error_rate() <= limit.rate(),
                 Phase::RolledOut => true,
             };
-            watch.counts_from =
-                watch.counts_from.or(Some(now.after(self.settle_time()))).filter(|_| counts);
+            if !counts {
+                watch.counts_from = None;
+            } else if watch.counts_from.is_none() {
+                watch.counts_from = Some(now.after(self.settle_time()));
+            }
             watch.rolled_out_at = (phase == Phase::RolledOut).then_some(now);
         }
         let Some(from) = watch.counts_from else { return Ok(()) };
@@ -136,7 +139,8 @@ impl Look<'_> {
         let is_over = watch.rolled_out_at.is_some_and(|at| now.since(at.max(from)) >= limit.watch);
         let after = self.series.since(self.service, from.max(now.before(limit.watch)));
         let finding = error_rate::judge(limit, watch.baseline, after);
-        watch.has_ended = is_over || finding == Finding::FarWorse && now.since(from) >= MIN_WINDOW;
+        let fails_early = finding == Finding::FarWorse && now.since(from) >= MIN_WINDOW;
+        watch.has_ended = is_over || fails_early;
         if watch.has_ended {
             watch.warning = conclusion(finding, limit, watch.baseline, after)?;
         }

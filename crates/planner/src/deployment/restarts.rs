@@ -24,25 +24,29 @@ pub(super) fn restarts_with(
     spec: &ServiceSpec,
     replaced: &BTreeSet<String>,
 ) -> bool {
+    // A restart would repeat its work.
+    if present.kind == ServiceKind::OneShot || spec.mode.is_job() {
+        return false;
+    }
     let is_primary = |name| chain(view, spec).iter().any(|it| it.spec.annotations.name == name);
-    let restarted = spec.depends_on.iter().filter(|it| it.restart);
-    restarted.map(|it| it.service.as_str()).any(|it| replaced.contains(it) && !is_primary(it))
-        && present.kind != ServiceKind::OneShot
-        && !spec.mode.is_job()
+    let mut triggers = spec.depends_on.iter().filter(|it| it.restart).map(|it| it.service.as_str());
+    triggers.any(|name| replaced.contains(name) && !is_primary(name))
         && present.runs_alike(&present.spec, spec)
 }
 
 /// Whether an old task has exited permanently while the update waited for a dependency, as when it lost its
 /// database. The earlier spec alone would not start that slot again.
 pub(super) fn has_died_waiting(view: &Snapshot, service: &Service) -> bool {
+    if service.spec.depends_on.is_empty() {
+        return false;
+    }
     let Some(deployment) = newest(view, service.spec.annotations.stack()) else { return false };
     let slots = ServiceSlots::of(view, service);
     let idle = slots.all.iter().filter(|slot| slot.wanted().next().is_none());
     let mut last = idle.filter_map(|slot| slot.newest());
-    !service.spec.depends_on.is_empty()
-        && last.any(|task| {
-            !slots.is_current(task)
-                && task.ended_by_itself()
-                && task.status.applied_at >= deployment.meta.created_at
-        })
+    last.any(|task| {
+        !slots.is_current(task)
+            && task.ended_by_itself()
+            && task.status.applied_at >= deployment.meta.created_at
+    })
 }

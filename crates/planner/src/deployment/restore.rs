@@ -145,7 +145,9 @@ struct Moment<'v> {
 impl<'v> Moment<'v> {
     fn of(view: &'v Snapshot, restore: &'v StackRestore) -> Result<Self, DeployError> {
         let moment = Self::at(view, &restore.name, restore.revision, restore.taken_at);
-        if let Some(revision) = restore.revision.filter(|_| moment.target.is_none()) {
+        if let Some(revision) = restore.revision
+            && moment.target.is_none()
+        {
             let message = format!("revision {} is no longer recorded", revision.number);
             return Err(DeployError::NoRollbackTarget { stack: restore.name.clone(), message });
         }
@@ -248,26 +250,35 @@ impl<'v> Moment<'v> {
 
     /// True for the update whose tasks were waiting for this restore point.
     fn awaited_point(&self, service: &Service, revision: &Revision, taken_at: Timestamp) -> bool {
-        let has_run = |task: &Task| {
+        if !self.is_before_release {
+            return false;
+        }
+        // The point belongs to the next deployment, which was written after this update.
+        if self.next.is_some_and(|next| next.meta.wall_created_at() <= taken_at) {
+            return false;
+        }
+        let delay = taken_at.since(service.meta.wall_time(revision.created_at));
+        if delay >= MAX_POINT_DELAY || !is_release(service, revision) {
+            return false;
+        }
+        let had_run = |task: &Task| {
             task.spec_version() == revision.spec_version
                 && task.has_run()
                 && task.meta.wall_time(task.ran_at) <= taken_at
                 && task.meta.created_at >= revision.created_at
         };
-        self.is_before_release
-            && self.next.is_none_or(|it| it.meta.wall_created_at() > taken_at)
-            && taken_at.since(service.meta.wall_time(revision.created_at)) < MAX_POINT_DELAY
-            && is_release(service, revision)
-            && !self.view.tasks_of_service(&service.id).any(|it| has_run(it))
+        !self.view.tasks_of_service(&service.id).any(|task| had_run(task))
     }
 
     /// Warnings about specs that the revision's number doesn't describe.
     fn caveats(&self) -> Vec<String> {
-        let failed = self.target.filter(|it| super::is_undone(it)).map(|it| it.revision);
-        let mut warnings = Vec::from_iter(failed.map(|number| {
-            format!("revision {number} had failed: the specs that its rollback left will run")
-        }));
-        if let Some(target) = self.target.filter(|_| failed.is_none()) {
+        let mut warnings = Vec::new();
+        if let Some(failed) = self.target.filter(|it| super::is_undone(it)) {
+            let number = failed.revision;
+            warnings.push(format!(
+                "revision {number} had failed: the specs that its rollback left will run"
+            ));
+        } else if let Some(target) = self.target {
             let waiting = target.services.iter().filter(|it| self.awaited_migration(it));
             warnings.extend(waiting.map(|it| {
                 format!(
@@ -324,20 +335,27 @@ impl<'v> Moment<'v> {
 
     fn lacks_work_of(&self, job: &Service) -> bool {
         let name = &job.spec.annotations.name;
+        // The job was changed or run again after the data was saved.
         let is_same_run = self.spec(name).is_some_and(|spec| {
             is_same_release(job, spec) && spec.task.force_update == job.spec.task.force_update
         });
+        if !is_same_run {
+            return true;
+        }
+        // An earlier restore had already undone the run at that time.
         let was_undone = match self.target {
             Some(target) => target.service(name).is_some_and(|(_, status)| status.is_undone),
             None => is_undone(self.view, job),
         };
-        // Data of an unknown time may be older than any run.
-        let ended_later = self.view.tasks_of_service(&job.id).any(|task| {
-            let ended_at = task.meta.wall_time(task.status.applied_at);
-            task.ended_by_itself()
-                && self.taken_at.map_or(self.target.is_none(), |at| ended_at > at)
-        });
-        !is_same_run || was_undone || ended_later
+        if was_undone {
+            return true;
+        }
+        let mut ended = self.view.tasks_of_service(&job.id).filter(|task| task.ended_by_itself());
+        match self.taken_at {
+            Some(at) => ended.any(|task| task.meta.wall_time(task.status.applied_at) > at),
+            // Data of an unknown time and revision may be older than any run.
+            None => self.target.is_none() && ended.next().is_some(),
+        }
     }
 }
 

@@ -4,15 +4,16 @@
 //! and the data of secrets and configs. Only the manual one also keeps the protection that volumes have gained
 //! since: a failed release must not leave its labels behind.
 
+mod automatic;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
-use swarm_types::notice::{Notice, Notices};
+use swarm_types::notice::Notice;
 use swarm_types::object::deployment::{
-    DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    RolloutState, VersionChange,
+    DeployAction, DeployedService, DeploymentState, RolloutState, VersionChange,
 };
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
@@ -23,22 +24,19 @@ use swarm_types::{
     Change, ClusterTime, Deployment, IdSource, Sensitive, Service, ServiceKind, Task,
 };
 
+pub(super) use automatic::after_failure;
+
 use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
-use super::rollback_rules::{displaced, keeps_image};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_LIMIT, declarations, old_secrets, previous,
-    service_of,
+    DeployError, DeploymentOrigin, REVISION_LIMIT, declarations, old_secrets, previous, service_of,
 };
 use crate::facts::slots::ServiceSlots;
-use crate::facts::stack::{is_same_release, newest, services_of, was_only_awaited};
-use crate::review::conflicts::{self, ConflictPolicy};
-use crate::review::effect::Effect;
-use crate::review::rollback_rights::check_rollback;
-use crate::volumes::images::{order_again, return_warning, successor, unrecorded_return_warning};
+use crate::facts::stack::{is_same_release, newest, services_of};
+use crate::volumes::images::{order_again, return_warning, unrecorded_return_warning};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -93,15 +91,7 @@ pub(super) fn draft_resolved<'v>(
     let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()), now);
     release.declared = declarations::of_revision(view, stack, revision);
     let bound = view.after(&release.objects.changes)?;
-    let replaced = specs.iter().filter(|(name, earlier)| {
-        let both = service_of(view, stack, name).zip(earlier.spec.as_ref());
-        both.is_some_and(|(it, spec)| {
-            it.kind != ServiceKind::OneShot
-                && keeps_replicas(it, if earlier.keeps_scale { &it.spec } else { spec })
-                && !is_same_release(it, spec)
-        })
-    });
-    let replaced = BTreeSet::from_iter(replaced.map(|(name, _)| name.clone()));
+    let replaced = replaced_services(view, stack, &specs);
     for (name, earlier) in specs {
         let present = service_of(view, stack, &name);
         if is_one_shot(&release, &name, present, earlier.spec.as_ref()) {
@@ -123,38 +113,27 @@ pub(super) fn draft_resolved<'v>(
             }
         }
         let order = present.zip(spec.as_ref()).and_then(|(it, spec)| order_again(view, it, spec));
-        let action = match (&spec, present) {
-            (None, None) => continue,
-            (Some(_), None) => DeployAction::Create,
-            (None, Some(_)) => DeployAction::Remove,
-            (Some(spec), Some(present)) if *spec != present.spec => DeployAction::Update,
-            (Some(_), Some(it)) if it.is_updating() || it.is_paused() || order.is_some() => {
-                DeployAction::Await
-            }
-            (Some(_), Some(_)) => DeployAction::Keep,
-        };
+        let Some(action) = action(spec.as_ref(), present, order.as_ref()) else { continue };
         if action != DeployAction::Keep {
             release.changes.extend(write(view, spec.clone(), present, None, ids, now));
-            release
-                .objects
-                .warnings
-                .extend(spec.as_ref().and_then(|it| rollback_warning(view, it)));
+            let warning = spec.as_ref().and_then(|it| rollback_warning(view, it));
+            release.objects.warnings.extend(warning);
         }
         if let Some((present, spec)) = present.zip(spec.as_ref()) {
-            let warnings = &mut release.objects.warnings;
-            warnings.extend(return_warning(view, present, spec).filter(|_| !restores_data));
-            warnings.extend(unrecorded_return_warning(view, present, spec));
+            // A restore also takes back what the newer image has written.
+            if !restores_data {
+                release.objects.warnings.extend(return_warning(view, present, spec));
+            }
+            release.objects.warnings.extend(unrecorded_return_warning(view, present, spec));
         }
         release.changes.extend(order);
-        let keeps_scale = earlier.keeps_scale;
-        let failure_action = FailureAction::Continue;
         let entry = DeployedService {
             name,
             action,
             spec,
             before: None,
-            keeps_scale,
-            failure_action,
+            keeps_scale: earlier.keeps_scale,
+            failure_action: FailureAction::Continue,
             kind: ServiceKind::Undecided,
             deployer: String::new(),
             is_declared: false,
@@ -170,96 +149,43 @@ pub(super) fn draft_resolved<'v>(
     Ok((release, Header { origin, provenance, target_revision: Some(revision), progress_deadline }))
 }
 
-/// Plans the rollback of a deployment that has failed, and updates the states of its services.
-pub(super) fn after_failure(
+/// The names of the servers that get new tasks when they return to `specs`.
+fn replaced_services(
     view: &Snapshot,
-    deployment: &Deployment,
-    status: &mut DeploymentStatus,
-    ids: &mut IdSource,
-    now: ClusterTime,
-) -> Result<DeployPlan, DeployError> {
-    let stack = deployment.stack();
-    let objects = ObjectChanges::undoing(view, deployment.versions.iter());
-    let mut release = Release::new(view, stack, objects, now);
-    let bound = view.after(&release.objects.changes)?;
-    let cause = stack_failed(deployment);
-    let mut retained = Vec::new();
-    let mut written = Vec::new();
-    let mut notices = Vec::new();
-    let entries = deployment.services.iter().zip(&mut status.services);
-    for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
-        let present = service_of(view, stack, &entry.name);
-        if let Some(pruned) = present.and_then(|it| displaced(view, deployment, it)) {
-            return Err(volume_taken_over(pruned, &entry.name));
+    stack: &str,
+    specs: &BTreeMap<String, EarlierSpec>,
+) -> BTreeSet<String> {
+    let mut replaced = BTreeSet::new();
+    for (name, earlier) in specs {
+        let Some(present) = service_of(view, stack, name) else { continue };
+        let Some(spec) = &earlier.spec else { continue };
+        if present.kind == ServiceKind::OneShot {
+            continue;
         }
-        if entry.is_one_shot(present) {
-            // A service that is not awaited counts as healthy while it runs.
-            let slots = present.map(|service| ServiceSlots::of(view, service));
-            if status.state != RolloutState::Healthy || slots.is_some_and(|it| it.serving() > 0) {
-                status.state = RolloutState::Cancelled;
-            }
-            if present.is_some() && entry.before.is_none() {
-                notices.push(stays_behind(&entry.name));
-            }
-        } else if present.is_some_and(|it| was_only_awaited(entry, it)) {
-            status.state = RolloutState::Unchanged;
-        } else if let Some(service) = present
-            && let Some(obstacle) = keeps_image(view, entry, service)
-        {
-            status.state = RolloutState::Retained;
-            retained.push(DeploymentFailure::new(&entry.name, obstacle.clone()));
-            release.changes.extend(pause(service, &cause, Some(obstacle)));
-        } else {
-            let keeps_scale = is_scaled_by_hand(entry, entry.spec.as_ref(), present);
-            let earlier = EarlierSpec { spec: entry.before.clone(), keeps_scale };
-            let mut spec = restored(&bound, &earlier, present)?;
-            if let (Some(spec), Some(present)) = (&mut spec, present)
-                && has_died_waiting(view, present)
-            {
-                spec.task.force_update = present.spec.task.force_update.saturating_add(1);
-            }
-            if let Some(spec) = &spec
-                && let Some(successor) = successor(view, present, spec)
-            {
-                return Err(volume_taken_over(spec, successor));
-            }
-            status.state = match spec {
-                Some(_) => RolloutState::RollingBack,
-                None => RolloutState::RolledBack,
-            };
-            // An unchanged sidecar follows its primary. A rollback of its own could pause before that.
-            let follows = present.is_some_and(|it| {
-                it.spec.task.primary().is_some()
-                    && spec.as_ref() == Some(&it.spec)
-                    && !it.is_updating()
-                    && !it.is_paused()
-            });
-            if !follows {
-                written.extend(spec.clone());
-                release.changes.extend(write(view, spec, present, Some(&cause), ids, now));
-            }
+        let scaled = if earlier.keeps_scale { &present.spec } else { spec };
+        if keeps_replicas(present, scaled) && !is_same_release(present, spec) {
+            replaced.insert(name.clone());
         }
     }
-    link_successors(view, &mut release.changes);
-    let effect = Effect::of(view, &release.all_changes())?;
-    check_rollback(&effect, deployment)?;
-    let review = conflicts::review(&effect, &ConflictPolicy::default())?;
-    if let Some(conflicts::Conflict { object, message }) = review.hazard {
-        return Err(DeployError::Conflict { object, message });
-    }
-    notices.extend(old_secrets::warnings(&release, written.iter()));
-    if let Some(failure) = status.failures.last_mut() {
-        failure.warnings = review.conflicts_as_warnings();
-        failure.warnings.extend(Notices::from_iter(notices).lines());
-    }
-    status.failures.extend(retained);
-    Ok(release.plan(review).0)
+    replaced
 }
 
-fn volume_taken_over(earlier: &ServiceSpec, successor: &str) -> DeployError {
-    let message =
-        format!("its volume may have changed since service {successor} started with another image");
-    DeployError::Conflict { object: format!("service {}", earlier.annotations.name), message }
+/// What the return to `spec` does with a service; `None` if it exists neither now nor afterwards.
+fn action(
+    spec: Option<&ServiceSpec>,
+    present: Option<&Service>,
+    image_order: Option<&Change>,
+) -> Option<DeployAction> {
+    let Some(present) = present else { return spec.is_some().then_some(DeployAction::Create) };
+    let Some(spec) = spec else { return Some(DeployAction::Remove) };
+    if *spec != present.spec {
+        return Some(DeployAction::Update);
+    }
+    // The service has the spec, but its update hasn't ended, or a node has refused its image so far.
+    if present.is_updating() || present.is_paused() || image_order.is_some() {
+        return Some(DeployAction::Await);
+    }
+    Some(DeployAction::Keep)
 }
 
 /// The cause of the pauses and rollbacks that follow the failure of a deployment.
@@ -409,7 +335,9 @@ fn leave(
     let slots = ServiceSlots::of(release.view, job);
     let is_open = release.unfinished(name, Some(job)).is_some() && slots.ready() < slots.desired;
     release.keep(job);
-    if let Some((_, status)) = release.services.get_mut(name).filter(|_| is_open) {
+    if let Some((_, status)) = release.services.get_mut(name)
+        && is_open
+    {
         status.state = RolloutState::Cancelled;
         status.is_irreversible = slots.any_fresh(Task::may_have_started);
     }
@@ -474,7 +402,7 @@ pub(super) fn with_current_login(spec: ServiceSpec, present: &ServiceSpec) -> Se
 
 /// Avoids replacing running tasks that differ from `spec` only by a forced restart.
 fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
-    let previous = present.previous_spec().filter(|_| !spec.mode.is_job());
+    let previous = if spec.mode.is_job() { None } else { present.previous_spec() };
     let previous = previous.map(|it| Service { spec: it.clone(), ..present.clone() });
     let mut running = [Some(present), previous.as_ref()].into_iter().flatten();
     if let Some(running) = running.find(|service| is_same_release(service, spec)) {

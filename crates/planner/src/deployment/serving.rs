@@ -29,22 +29,26 @@ pub fn release_stage(view: &Snapshot, deployment: &Deployment, now: Timestamp) -
             continue;
         }
         let slots = ServiceSlots::of(view, service);
+        if slots.is_unplaced || slots.ready() < slots.desired {
+            return ReleaseStage::Pending;
+        }
         let tasks = Vec::from_iter(slots.all.iter().filter_map(|slot| slots.ready_task(slot)));
-        // With a readiness check, some tasks may never be ready, such as the standbys of a database.
-        let refuses = !tasks.is_empty() && tasks.iter().all(|task| task.fails_readiness());
-        if slots.is_unplaced || slots.ready() < slots.desired || refuses {
+        if tasks.is_empty() {
+            continue;
+        }
+        // One task that passes its readiness check is enough: the standbys of a database never do.
+        if tasks.iter().all(|task| task.fails_readiness()) {
             return ReleaseStage::Pending;
         }
         if !tasks.iter().all(|task| is_checked(task)) {
             stage = ReleaseStage::Started;
         }
-        servers.extend((!tasks.is_empty()).then_some(service));
+        servers.push(service);
     }
-    if !servers.is_empty() && are_routed(view, &servers, now) {
-        stage
-    } else {
-        ReleaseStage::Pending
+    if servers.is_empty() || !are_routed(view, &servers, now) {
+        return ReleaseStage::Pending;
     }
+    stage
 }
 
 /// A task without a check counts as ready from the start of its process, even if that crashes at once.

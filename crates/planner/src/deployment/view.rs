@@ -103,12 +103,17 @@ fn service_view(
     let image =
         |spec: &Option<ServiceSpec>| spec.as_ref().map_or("", ServiceSpec::image).to_owned();
     let is_pending = matches!(status.state, RolloutState::InProgress | RolloutState::RollingBack);
-    let awaited = health.as_ref().filter(|_| is_pending && deployment.status.state.is_active());
+    let obstacle = match &health {
+        Some(health) if is_pending && deployment.status.state.is_active() => {
+            health.waits_for(view.at())
+        }
+        _ => None,
+    };
     let watch = status.watch.as_ref();
     let is_watched = deployment.status.state == DeploymentState::Running
         && watch.is_some_and(|it| it.rolled_out_at.is_some() && !it.has_ended);
     let watching = is_watched.then(|| Fault::note("watching requests"));
-    let waits_for = awaited.and_then(|it| it.waits_for(view.at())).or(watching);
+    let waits_for = obstacle.or(watching);
     let of_task = health.as_ref().map(Health::warning);
     let lagging = status.lagging_volumes.iter().cloned();
     let lagging =
@@ -136,14 +141,20 @@ fn service_view(
 fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> Option<Fault> {
     let is_live = deployment.status.state == DeploymentState::Completed
         && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id);
-    let service = service_of(view, deployment.stack(), &entry.name);
-    let slots = ServiceSlots::of(
-        view,
-        service
-            .filter(|it| is_live && it.job.is_none() && !it.is_stopped() && !is_undone(view, it))?,
-    );
+    if !is_live {
+        return None;
+    }
+    let service = service_of(view, deployment.stack(), &entry.name)?;
+    // These have no running task on purpose.
+    if service.job.is_some() || service.is_stopped() || is_undone(view, service) {
+        return None;
+    }
+    let slots = ServiceSlots::of(view, service);
     let (_, gap) = slots.worst_gap(view.at())?;
-    gap.obstacle.fault().filter(|_| !gap.obstacle.is_expected())
+    if gap.obstacle.is_expected() {
+        return None;
+    }
+    gap.obstacle.fault()
 }
 
 fn is_down(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> bool {

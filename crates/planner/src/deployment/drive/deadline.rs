@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use swarm_types::fault::RolloutFault;
-use swarm_types::{Service, Task, TaskState};
+use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::Step;
 use crate::deployment::health::Health;
@@ -24,52 +24,70 @@ impl<'v> Step<'v> {
             self.status.progress = self.progress;
             self.status.progressed_at = self.now;
         }
-        let configs = self.pending.iter().flat_map(|(_, it)| [&it.spec.update, &it.spec.rollback]);
-        let pauses = configs.flatten().map(|it| it.delay.saturating_add(it.monitor));
-        let deadline = self.deployment.progress_deadline;
-        let limit = deadline.saturating_add(pauses.max().unwrap_or(Duration::ZERO));
+        let limit = self.deployment.progress_deadline.saturating_add(self.longest_pause());
         let since = self.status.progressed_at.max(self.deployment.meta.created_at);
         let at = since.after(limit).max(self.watched_until);
         if at > self.now {
             self.wake = self.wake.min(at);
             return;
         }
-        // A long backup of a member fails neither its service nor the dependent services.
+        let deadline = self.deployment.progress_deadline;
+        for (position, service) in self.take_overdue(since, limit) {
+            let cause = self.health(service).waits_for(self.now).map(Box::new);
+            self.fail(position, RolloutFault::NoProgress { deadline, cause });
+        }
+    }
+
+    /// The longest pause that the update or rollback of a pending service makes between two batches.
+    fn longest_pause(&self) -> Duration {
+        let specs = self.pending.iter().map(|(_, service)| &service.spec);
+        let configs = specs.flat_map(|spec| [&spec.update, &spec.rollback]).flatten();
+        configs.map(|it| it.delay.saturating_add(it.monitor)).max().unwrap_or(Duration::ZERO)
+    }
+
+    /// Removes the services to blame from `pending`, after `limit` has passed without progress.
+    fn take_overdue(&mut self, since: ClusterTime, limit: Duration) -> Vec<(usize, &'v Service)> {
         let view = self.view;
         let now = self.now;
+        let mut late = Vec::new();
+        let mut in_time = Vec::new();
+        for (position, service) in std::mem::take(&mut self.pending) {
+            let start = since.max(self.status.services[position].drained_at);
+            let own_deadline = start.after(limit.saturating_add(self.granted_time(service)));
+            if own_deadline > now {
+                self.wake = self.wake.min(own_deadline);
+                in_time.push((position, service));
+            } else {
+                late.push((position, service));
+            }
+        }
+        // A long backup of a member fails neither its service nor the dependent services.
         let is_copied = |service: &Service| {
             blocked_update(view, service, now).is_some_and(|it| it.outlook == Outlook::Copying)
         };
-        let waits =
-            |service: &Service| unmet_dependency(view, service).is_some() || is_copied(service);
-        let mut late = std::mem::take(&mut self.pending);
-        let mut in_time = Vec::new();
-        late.retain(|&(position, service)| {
-            let start = since.max(self.status.services[position].drained_at);
-            let at = start.after(limit.saturating_add(self.granted_time(service)));
-            if at > now {
-                self.wake = self.wake.min(at);
-                in_time.push((position, service));
-            }
-            at <= now
-        });
         let has_copy = late.iter().any(|(_, service)| is_copied(service));
         if has_copy {
             self.status.progressed_at = now;
             self.wake = self.wake.min(now.after(limit));
         }
-        if has_copy || !in_time.is_empty() {
-            (self.pending, late) =
-                late.into_iter().partition(|(_, it)| waits(it) || has_yet_to_follow(view, it));
-        } else if !late.iter().all(|(_, service)| waits(service)) {
-            (self.pending, late) = late.into_iter().partition(|(_, service)| waits(service));
+        let waits =
+            |service: &Service| unmet_dependency(view, service).is_some() || is_copied(service);
+        let others_have_time = has_copy || !in_time.is_empty();
+        // Every service waits for another one, so all of them share the blame.
+        if !others_have_time && late.iter().all(|(_, service)| waits(service)) {
+            return late;
+        }
+        let mut overdue = Vec::new();
+        for (position, service) in late {
+            // A sidecar is excused only while its primary may still have time.
+            if waits(service) || others_have_time && has_yet_to_follow(view, service) {
+                self.pending.push((position, service));
+            } else {
+                overdue.push((position, service));
+            }
         }
         self.pending.append(&mut in_time);
-        for (position, service) in late {
-            let health = self.health(service);
-            let cause = health.waits_for(now).map(Box::new);
-            self.fail(position, RolloutFault::NoProgress { deadline, cause });
-        }
+        overdue
     }
 
     /// The time that the service's spec grants to the start of a task, and to the restarts so far.

@@ -19,11 +19,14 @@ impl Step<'_> {
     /// records the volumes that lag.
     pub(super) fn awaits_rounds(&mut self) -> bool {
         let view = self.view;
+        if view.is_drill() {
+            return false;
+        }
         let stack = self.deployment.stack();
         let Some(job) = self.status.services.iter_mut().max_by_key(|it| it.completed_at) else {
             return false;
         };
-        let Some(completed_at) = job.completed_at.filter(|_| !view.is_drill()) else {
+        let Some(completed_at) = job.completed_at else {
             return false;
         };
         let lagging = view
