@@ -45,8 +45,12 @@ pub fn remove_stack(
         let all = dependents.get(&id).into_iter().flatten().copied();
         let after: Vec<_> = all.filter(|it| ends.contains_key(it) && !is_in_cycle(it)).collect();
         let stop_time = stop_times.get(&id);
-        let deadline =
-            after.iter().filter_map(|it| ends.get(it)).max().filter(|_| stop_time.is_some());
+        // A service without running tasks has no reason to wait for its dependents.
+        let deadline = if stop_time.is_some() {
+            after.iter().filter_map(|it| ends.get(it)).max()
+        } else {
+            None
+        };
         let start = match (&service.removal, deadline) {
             (Some(pending), _) => pending.deadline,
             (None, Some(&deadline)) => {

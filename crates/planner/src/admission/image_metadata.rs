@@ -87,7 +87,10 @@ pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option
     let read = reading.and_then(|it| it.as_ref().ok());
     let metadata = read.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
     spec.set_image_metadata(metadata);
-    let cause = reading?.as_ref().err().filter(|_| spec.image_metadata().is_none())?;
+    if spec.image_metadata().is_some() {
+        return None;
+    }
+    let cause = reading?.as_ref().err()?;
     let image = familiar(spec.image());
     Some(Notice::about(&spec.annotations.name, |name| {
         format!(
@@ -99,5 +102,8 @@ pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option
 /// The record of the stored service, if it has the same image.
 fn stored<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v ImageMetadata> {
     let current = &view.service_by_name(&spec.annotations.name)?.spec;
-    current.image_metadata().filter(|_| current.image() == spec.image())
+    if current.image() != spec.image() {
+        return None;
+    }
+    current.image_metadata()
 }

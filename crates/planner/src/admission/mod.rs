@@ -21,20 +21,18 @@ pub(crate) mod restore;
 pub(crate) mod rights;
 mod spec;
 mod templates;
+mod write;
 
 use std::time::Duration;
 
 use swarm_access::{Caller, Denied};
 use swarm_state::Snapshot;
-use swarm_types::object::revision::RevisionKind;
-use swarm_types::object::service::{RunState, UpdateState, UpdateStatus};
 use swarm_types::spec::network::NetworkSpec;
-use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::update::may_update;
 use swarm_types::{
-    Change, ClusterTime, Expect, Expected, IdSource, Network, NetworkId, ObjectId, Origin, Refusal,
-    Service, ServiceId,
+    Change, ClusterTime, Expect, Expected, IdSource, NetworkId, ObjectId, Origin, Refusal, Service,
+    ServiceId,
 };
 
 pub use rights::authorize_write;
@@ -43,19 +41,15 @@ pub use spec::{Submitted, admit_spec};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
-    RollbackTarget, data_effects, draft_rollback, external_volumes, images, is_revival,
-    is_stack_stopped, stays_stopped,
+    RollbackTarget, data_effects, draft_rollback, external_volumes, images,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
-use crate::volumes::declaration::Declarer;
-use crate::volumes::images::{
-    order_again, release_warning, return_warning, unrecorded_return_warning,
-};
 use crate::volumes::operations::release_point;
 use crate::volumes::pool::departures;
 use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
+use write::Write;
 
 /// A request that writes specs.
 #[derive(Clone, Debug)]
@@ -161,106 +155,47 @@ fn plan(
     submission: Submission,
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
-    let mut data_warnings: Vec<String> = Vec::new();
-    let is_admin = cx.caller.is_admin();
-    let declarer = match submission {
-        Submission::RollBackService(..) => None,
-        _ => Some(Declarer { files: None, is_admin }),
-    };
-    let (object, what, changes) = match submission {
-        Submission::Deploy(mut stack, options, origin) => {
-            if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
-                return Err(Rejection::Invalid(
-                    "only admins may use --move-without-data".to_owned(),
-                ));
-            }
-            let mut warnings = images::resolve(cx.view, &mut stack)?;
-            for service in &mut stack.services {
-                warnings.extend(image_metadata::attach(cx, &mut service.spec));
-            }
-            let binds = BindRestarts::of(cx.view, &stack, cx.caller, cx.binds);
-            let mut draft = DeployDraft::new(cx.view, &stack, &options, binds, ids, cx.now)?;
-            let effect = screen(cx, &draft.changes())?;
-            draft.copy_data(&effect.after, cx.caller, ids, cx.now)?;
-            warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
-            let mut plan = draft.finish(origin, cx.caller, cx.policy)?;
-            plan.warnings.extend(warnings.lines());
-            return check_deployment(cx, plan);
-        }
+    match submission {
+        Submission::Deploy(stack, options, origin) => deploy(cx, stack, &options, origin, ids),
         Submission::RollBackStack(stack, target, deadline, origin) => {
             let (release, header) =
                 draft_rollback(cx.view, &stack, target, deadline, origin, ids, cx.now)?;
             screen(cx, &release.all_changes())?;
-            return check_deployment(cx, release.finish(header, cx.policy)?);
+            check_deployment(cx, release.finish(header, cx.policy)?)
         }
-        Submission::CreateNetwork(id, spec) => {
-            let change = Change::CreateNetwork(Box::new(Network::new(id, spec)));
-            (ObjectId::Network(id), Expected::Absent, vec![change])
-        }
-        Submission::CreateService(id, spec) => {
-            let service = Service::new(id, spec);
-            let waits = is_stack_stopped(cx.view, service.spec.annotations.stack())
-                && !service.is_attached();
-            let mut changes = vec![Change::CreateService(Box::new(service))];
-            changes.extend(waits.then_some(Change::SetRunState(id, RunState::Stopped)));
-            (ObjectId::Service(id), Expected::Absent, changes)
-        }
-        Submission::UpdateService(id, version, mut spec) => {
-            let stored = service_at(cx.view, id, version)?;
-            may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
-            check_run(stored, &spec)?;
-            let order = cx.policy.allow_older_image.then(|| order_again(cx.view, stored, &spec));
-            if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
-                data_warnings.extend(release_warning(cx.view, stored, &spec));
-            }
-            let change = if is_revival(cx.view, stored, &spec, cx.now) {
-                spec.task.force_update = spec.task.force_update.saturating_add(1);
-                Change::ReviseService(id, Box::new(spec), RevisionKind::Revival)
-            } else {
-                Change::UpdateService(id, Box::new(spec))
-            };
-            let changes = [change].into_iter().chain(order.flatten()).collect();
-            (ObjectId::Service(id), Expected::SpecVersion(version), changes)
+        Submission::CreateNetwork(id, spec) => Write::create_network(id, spec).review(cx),
+        Submission::CreateService(id, spec) => Write::create_service(cx.view, id, spec).review(cx),
+        Submission::UpdateService(id, version, spec) => {
+            Write::update_service(cx, service_at(cx.view, id, version)?, spec)?.review(cx)
         }
         Submission::RollBackService(id, version) => {
-            let stored = service_at(cx.view, id, version)?;
-            if let Some(earlier) = stored.previous_spec() {
-                data_warnings.extend(return_warning(cx.view, stored, earlier));
-                data_warnings.extend(unrecorded_return_warning(cx.view, stored, earlier));
-            }
-            let status = UpdateStatus::new(UpdateState::RollbackStarted, cx.now);
-            let change = Change::RollbackService(id, Box::new(status));
-            (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
+            Write::roll_back_service(cx, service_at(cx.view, id, version)?).review(cx)
         }
-    };
-    let effect = Effect { declarer, ..screen(cx, &changes)? };
-    let mut review = conflicts::review(&effect, cx.policy)?;
-    review
-        .warnings
-        .extend(effect.services().filter_map(|(old, new)| unwatched_warning(old, &new.spec)));
-    review.warnings.extend(data_warnings);
-    review.warnings.extend(effect.services().filter_map(|(_, new)| stays_stopped(new)));
-    if let Some(conflict) = review.conflicts.into_iter().next() {
-        return Err(Rejection::Conflict(conflict.message));
     }
-    Ok(DeployPlan {
-        expect: vec![Expect { object, what }],
-        changes: changes.into_iter().chain(review.changes).collect(),
-        warnings: review.warnings.lines(),
-        ..DeployPlan::default()
-    })
 }
 
-/// Refuses `swarm service run` of a stopped job, which would otherwise run at some later start.
-fn check_run(stored: &Service, spec: &ServiceSpec) -> Result<(), Rejection> {
-    let is_forced = spec.task.force_update != stored.spec.task.force_update;
-    if stored.is_stopped() && stored.job.is_some() && is_forced {
-        let name = &stored.spec.annotations.name;
-        let stack = stored.spec.annotations.stack();
-        let text = format!("job {name} is stopped: run `swarm stack start {stack}` first");
-        return Err(Rejection::Conflict(text));
+fn deploy(
+    cx: AdmissionContext<'_>,
+    mut stack: StackSpec,
+    options: &DeployOptions,
+    origin: DeploymentOrigin,
+    ids: &mut IdSource,
+) -> Result<DeployPlan, Rejection> {
+    if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
+        return Err(Rejection::Invalid("only admins may use --move-without-data".to_owned()));
     }
-    Ok(())
+    let mut warnings = images::resolve(cx.view, &mut stack)?;
+    for service in &mut stack.services {
+        warnings.extend(image_metadata::attach(cx, &mut service.spec));
+    }
+    let binds = BindRestarts::of(cx.view, &stack, cx.caller, cx.binds);
+    let mut draft = DeployDraft::new(cx.view, &stack, options, binds, ids, cx.now)?;
+    let effect = screen(cx, &draft.changes())?;
+    draft.copy_data(&effect.after, cx.caller, ids, cx.now)?;
+    warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
+    let mut plan = draft.finish(origin, cx.caller, cx.policy)?;
+    plan.warnings.extend(warnings.lines());
+    check_deployment(cx, plan)
 }
 
 /// The cheap steps. They run before any check whose cost grows with the replicas or templates of a spec.

@@ -74,16 +74,11 @@ pub fn admit_restore(
     screen(cx, &rollback.changes)?;
     let rollback = check_deployment(cx, rollback)?;
     let rolls_back = rollback.changes.iter().any(|it| matches!(it, Change::ReviseService(..)));
-    let current = newest(view, &name).filter(|_| !rolls_back).map(|it| it.revision);
+    let current = if rolls_back { None } else { newest(view, &name).map(|it| it.revision) };
     let revision = stack.revision.map(|it| it.number).or(current);
     warnings.extend_from_slice(&rollback.warnings);
     warnings.extend(newer_data(view, &name, &targets, &rollback));
-    for data in untracked_in(view, &name) {
-        warnings.push(format!("{data} is not restored: {WHY_UNTRACKED}"));
-    }
-    for data in Ephemeral::in_stack(view, &name) {
-        warnings.push(format!("{data} is not restored: {WHY_EPHEMERAL}"));
-    }
+    warnings.extend(unrestorable_data(view, &name));
     if rollback.objects.is_empty() && is_stack_stopped(view, &name) {
         warnings.push(format!("stack {name} stays stopped; `swarm stack start {name}` starts it"));
     }
@@ -104,6 +99,18 @@ pub fn admit_restore(
     view.volumes().filter(|it| it.stack == name).for_each(|it| start.expect_unchanged(it));
     let kept_for = targets.iter().filter_map(|(volume, _)| kept_for(view, volume)).min();
     Ok(StackRestorePlan { start, rollback, revision, kept_for })
+}
+
+/// Warns of the stack's data that has no snapshots.
+fn unrestorable_data(view: &Snapshot, stack: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for data in untracked_in(view, stack) {
+        warnings.push(format!("{data} is not restored: {WHY_UNTRACKED}"));
+    }
+    for data in Ephemeral::in_stack(view, stack) {
+        warnings.push(format!("{data} is not restored: {WHY_EPHEMERAL}"));
+    }
+    warnings
 }
 
 /// Warns of volumes that keep what the undone images and jobs wrote.

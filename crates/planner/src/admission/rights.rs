@@ -45,8 +45,8 @@ pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejectio
     // A refusal must not show the usage of another stack.
     let mut objects = events.iter().filter_map(Event::after);
     let is_own = objects.all(|it| authorize(caller, Action::Change(it.stack())).is_ok());
-    Err(match is_own.then(|| before.check_quota(after, events)) {
-        Some(Err(quota)) => denied.and(quota).into(),
-        _ => denied.into(),
-    })
+    if is_own && let Err(quota) = before.check_quota(after, events) {
+        return Err(denied.and(quota).into());
+    }
+    Err(denied.into())
 }

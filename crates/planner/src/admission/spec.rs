@@ -268,16 +268,11 @@ impl Submitted for ConfigSpec {
 
 /// The first unsupported field of the spec, by its name in Docker's API.
 fn unsupported_in_network(spec: &NetworkSpec) -> Option<String> {
-    let ipam = spec.ipam.as_ref();
-    let is_served = |key: &str, value: &str| match key {
-        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
-        _ => key == ENCRYPTED || spec.is_macvlan(),
-    };
-    let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));
     if spec.driver.name != defaults::NETWORK_DRIVER && !spec.is_macvlan() {
         return Some(format!("Driver {} (use overlay or macvlan)", spec.driver.name));
     }
-    if let Some((key, value)) = option {
+    let mut options = spec.driver.options.iter();
+    if let Some((key, value)) = options.find(|(key, value)| !supports_option(spec, key, value)) {
         return Some(format!("Options {key}={value}"));
     }
     if spec.ingress && spec.subnets().iter().any(|config| config.subnet.is_ipv6()) {
@@ -286,11 +281,22 @@ fn unsupported_in_network(spec: &NetworkSpec) -> Option<String> {
     if spec.config_from.is_some() {
         return Some("ConfigFrom".to_owned());
     }
-    if ipam.is_some_and(|ipam| !matches!(ipam.driver.name.as_str(), "" | "default")) {
-        return Some("IPAM.Driver".to_owned());
-    }
-    if let Some(key) = ipam.and_then(|ipam| ipam.driver.options.keys().next()) {
-        return Some(format!("IPAM.Options {key} (leave it out)"));
+    if let Some(ipam) = &spec.ipam {
+        if !matches!(ipam.driver.name.as_str(), "" | "default") {
+            return Some("IPAM.Driver".to_owned());
+        }
+        if let Some(key) = ipam.driver.options.keys().next() {
+            return Some(format!("IPAM.Options {key} (leave it out)"));
+        }
     }
     spec.has_several_subnets().then(|| "several subnets of one IP version".to_owned())
+}
+
+fn supports_option(spec: &NetworkSpec, key: &str, value: &str) -> bool {
+    match key {
+        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
+        ENCRYPTED => true,
+        // `macvlan::check` has seen the other options of such a network.
+        _ => spec.is_macvlan(),
+    }
 }

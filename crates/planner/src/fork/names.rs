@@ -21,9 +21,9 @@ impl Names<'_> {
 
     /// The name that an object of the files has when they are deployed as the source.
     pub(super) fn in_source(self, name: &str) -> String {
-        match name.strip_prefix(self.fork).filter(|_| self.is_own(name)) {
-            Some(rest) => format!("{}{rest}", self.source),
-            None => name.to_owned(),
+        match name.strip_prefix(self.fork) {
+            Some(rest) if self.is_own(name) => format!("{}{rest}", self.source),
+            _ => name.to_owned(),
         }
     }
 

@@ -1,0 +1,127 @@
+//! Submissions that write one service or network, outside a deployment.
+
+use swarm_state::Snapshot;
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::service::{RunState, UpdateState, UpdateStatus};
+use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::update::may_update;
+use swarm_types::{Change, Expect, Expected, Network, NetworkId, ObjectId, Service, ServiceId};
+
+use super::{AdmissionContext, Rejection, screen};
+use crate::deployment::request_watch::unwatched_warning;
+use crate::deployment::{DeployPlan, is_revival, is_stack_stopped, stays_stopped};
+use crate::review::conflicts;
+use crate::volumes::declaration::Declarer;
+use crate::volumes::images::{
+    order_again, release_warning, return_warning, unrecorded_return_warning,
+};
+
+/// The changes of one object, before their review.
+pub(super) struct Write {
+    expect: Expect,
+    changes: Vec<Change>,
+    data_warnings: Vec<String>,
+    /// False for a rollback.
+    declares_volumes: bool,
+}
+
+impl Write {
+    fn new(object: ObjectId, what: Expected) -> Self {
+        let expect = Expect { object, what };
+        Self { expect, changes: Vec::new(), data_warnings: Vec::new(), declares_volumes: true }
+    }
+
+    fn of_stored(service: &Service) -> Self {
+        Self::new(ObjectId::Service(service.id), Expected::SpecVersion(service.meta.spec_version))
+    }
+
+    pub(super) fn create_network(id: NetworkId, spec: NetworkSpec) -> Self {
+        let mut write = Self::new(ObjectId::Network(id), Expected::Absent);
+        write.changes.push(Change::CreateNetwork(Box::new(Network::new(id, spec))));
+        write
+    }
+
+    pub(super) fn create_service(view: &Snapshot, id: ServiceId, spec: ServiceSpec) -> Self {
+        let service = Service::new(id, spec);
+        // A new service of a stopped stack waits for its start. A user's one-off command doesn't.
+        let waits =
+            is_stack_stopped(view, service.spec.annotations.stack()) && !service.is_attached();
+        let mut write = Self::new(ObjectId::Service(id), Expected::Absent);
+        write.changes.push(Change::CreateService(Box::new(service)));
+        if waits {
+            write.changes.push(Change::SetRunState(id, RunState::Stopped));
+        }
+        write
+    }
+
+    pub(super) fn update_service(
+        cx: AdmissionContext<'_>,
+        stored: &Service,
+        mut spec: ServiceSpec,
+    ) -> Result<Self, Rejection> {
+        may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
+        check_run(stored, &spec)?;
+        let mut write = Self::of_stored(stored);
+        let order =
+            if cx.policy.allow_older_image { order_again(cx.view, stored, &spec) } else { None };
+        if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
+            write.data_warnings.extend(release_warning(cx.view, stored, &spec));
+        }
+        let change = if is_revival(cx.view, stored, &spec, cx.now) {
+            spec.task.force_update = spec.task.force_update.saturating_add(1);
+            Change::ReviseService(stored.id, Box::new(spec), RevisionKind::Revival)
+        } else {
+            Change::UpdateService(stored.id, Box::new(spec))
+        };
+        write.changes.push(change);
+        write.changes.extend(order);
+        Ok(write)
+    }
+
+    pub(super) fn roll_back_service(cx: AdmissionContext<'_>, stored: &Service) -> Self {
+        let mut write = Self { declares_volumes: false, ..Self::of_stored(stored) };
+        if let Some(earlier) = stored.previous_spec() {
+            write.data_warnings.extend(return_warning(cx.view, stored, earlier));
+            write.data_warnings.extend(unrecorded_return_warning(cx.view, stored, earlier));
+        }
+        let status = UpdateStatus::new(UpdateState::RollbackStarted, cx.now);
+        write.changes.push(Change::RollbackService(stored.id, Box::new(status)));
+        write
+    }
+
+    /// Takes the steps of admission that look at the effect of the changes.
+    pub(super) fn review(self, cx: AdmissionContext<'_>) -> Result<DeployPlan, Rejection> {
+        let mut effect = screen(cx, &self.changes)?;
+        if self.declares_volumes {
+            effect.declarer = Some(Declarer { files: None, is_admin: cx.caller.is_admin() });
+        }
+        let mut review = conflicts::review(&effect, cx.policy)?;
+        if let Some(conflict) = review.conflicts.into_iter().next() {
+            return Err(Rejection::Conflict(conflict.message));
+        }
+        let warnings = &mut review.warnings;
+        warnings
+            .extend(effect.services().filter_map(|(old, new)| unwatched_warning(old, &new.spec)));
+        warnings.extend(self.data_warnings);
+        warnings.extend(effect.services().filter_map(|(_, new)| stays_stopped(new)));
+        Ok(DeployPlan {
+            expect: vec![self.expect],
+            changes: self.changes.into_iter().chain(review.changes).collect(),
+            warnings: review.warnings.lines(),
+            ..DeployPlan::default()
+        })
+    }
+}
+
+/// Refuses `swarm service run` of a stopped job, which would otherwise run at some later start.
+fn check_run(stored: &Service, spec: &ServiceSpec) -> Result<(), Rejection> {
+    let is_forced = spec.task.force_update != stored.spec.task.force_update;
+    if stored.is_stopped() && stored.job.is_some() && is_forced {
+        let name = &stored.spec.annotations.name;
+        let stack = stored.spec.annotations.stack();
+        let text = format!("job {name} is stopped: run `swarm stack start {stack}` first");
+        return Err(Rejection::Conflict(text));
+    }
+    Ok(())
+}
