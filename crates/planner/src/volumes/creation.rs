@@ -31,15 +31,28 @@ pub(crate) fn initial_scope<'s>(
         .scope
         .or_else(|| same.find_map(|it| it.fields.scope))
         .or_else(|| reported().find_map(|it| it.scope));
-    let has_own_data = |(mounter, spec): (Mounter<'_>, &ServiceSpec)| {
-        mounter.has_compose_rules()
-            || concurrency(spec).is_some_and(|tasks| tasks <= 1)
-            || !is_shared_by_slots(&mounter, name)
+    // A label on a mount or on an existing copy decides.
+    if let Some(scope) = chosen {
+        return scope;
+    }
+    // A node has the volume with options, so Swarm doesn't own its files.
+    if reported().any(|copy| copy.is_unmanaged) {
+        return VolumeScope::PerNode;
+    }
+    // A global service needs a copy on each node.
+    if users.clone().any(|(mounter, _)| mounter.is_global) {
+        return VolumeScope::PerNode;
+    }
+    // Docker's stack files rely on a copy per node for a cache that several replicas mount.
+    let is_cache = |(mounter, spec): (Mounter<'_>, &ServiceSpec)| {
+        let has_replicas = concurrency(spec).is_none_or(|tasks| tasks > 1);
+        !mounter.has_compose_rules() && has_replicas && is_shared_by_slots(&mounter, name)
     };
-    let is_per_node = reported().any(|it| it.is_unmanaged)
-        || users.clone().any(|(mounter, _)| mounter.is_global)
-        || users.clone().next().is_some() && !users.clone().any(has_own_data);
-    chosen.unwrap_or(if is_per_node { VolumeScope::PerNode } else { VolumeScope::Single })
+    let has_users = users.clone().next().is_some();
+    if has_users && users.clone().all(is_cache) {
+        return VolumeScope::PerNode;
+    }
+    VolumeScope::Single
 }
 
 /// The volume for a mount of a task.
@@ -59,31 +72,50 @@ pub(crate) fn new_volume(
     let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
     let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
     let declared = declared_labels(&labels);
-    let scope = match initial_scope(view, mount, users, slot) {
-        // No spec names the volume of an image.
-        _ if mounter.is_global && mount.is_anonymous => VolumeScope::PerNode,
-        scope => scope,
+    // No spec names the volume of an image.
+    let scope = if mounter.is_global && mount.is_anonymous {
+        VolumeScope::PerNode
+    } else {
+        initial_scope(view, mount, users, slot)
     };
     // Pre-existing data is bound at once. Otherwise the removal of its node would lead to an empty start.
     let suitable = |node: &Node| constraint::met(&mounter.task.placement.constraints, node);
     let holder = discover(view, &mount.name, None, suitable).ok().flatten();
-    let node = holder.filter(|_| scope == VolumeScope::Single).map(|node| node.id);
+    let node = if scope == VolumeScope::Single { holder.map(|node| node.id) } else { None };
     labels.remove(SCOPE_LABEL);
+    let annotations = Annotations::of(Kind::Volume, mount.name.clone(), labels);
     Volume {
-        id,
-        meta: Meta::default(),
-        annotations: Annotations::of(Kind::Volume, mount.name.clone(), labels),
         declared,
-        stack: mounter.annotations.stack().to_owned(),
-        former_stacks: Vec::new(),
         scope,
         slot,
         anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),
-        images: Vec::new(),
         node,
+        copy: if node.is_some() {
+            CurrentCopy::Adopted(mount.name.clone())
+        } else {
+            CurrentCopy::Initial
+        },
+        ..blank_volume(id, annotations, mounter.annotations.stack())
+    }
+}
+
+/// A `single` volume in slot 1 that has neither data nor a node yet.
+pub(crate) fn blank_volume(id: VolumeId, annotations: Annotations, stack: &str) -> Volume {
+    Volume {
+        id,
+        meta: Meta::default(),
+        annotations,
+        declared: BTreeMap::new(),
+        stack: stack.to_owned(),
+        former_stacks: Vec::new(),
+        scope: VolumeScope::Single,
+        slot: 1,
+        anonymous_path: String::new(),
+        images: Vec::new(),
+        node: None,
         removed_hostname: String::new(),
         generation: 1,
-        copy: node.map_or(CurrentCopy::Initial, |_| CurrentCopy::Adopted(mount.name.clone())),
+        copy: CurrentCopy::Initial,
         activity: VolumeActivity::default(),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
-use swarm_types::{Change, Reason, Task, TaskState};
+use swarm_types::{Change, ClusterTime, Reason, Task, TaskState};
 
 use super::auto_failover::{awaits_turn, withdraw};
 use super::failover::{follow_source, with_advice};
@@ -31,19 +31,21 @@ pub(super) fn step(
     running: &Running<'_>,
     add_specs: AddSpecs,
 ) -> Step {
-    let withdrawn = withdraw(builder.view, running, builder.now)
-        .or_else(|| conversion::withdraw(builder.view, running, builder.now));
-    if let Some(decision) = withdrawn.or_else(|| follow_source(builder.view, running, builder.now))
-    {
+    let view = builder.view;
+    let now = builder.now;
+    let change_of_course = withdraw(view, running, now)
+        .or_else(|| conversion::withdraw(view, running, now))
+        .or_else(|| follow_source(view, running, now));
+    if let Some(decision) = change_of_course {
         return Step::Decide(decision);
     }
-    if let Some(fault) = fault(builder.view, running) {
-        let fault = with_advice(builder.view, running, fault);
-        return Step::Decide(running.fail(fault, builder.now));
+    if let Some(fault) = fault(view, running) {
+        let fault = with_advice(view, running, fault);
+        return Step::Decide(running.fail(fault, now));
     }
     match running.operation.phase {
         OperationPhase::Stopping => stop_tasks(builder, running, add_specs),
-        _ => point::await_nodes(builder.view, running, builder.now),
+        _ => point::await_nodes(view, running, now),
     }
 }
 
@@ -60,8 +62,13 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
             operation.kind,
             OperationKind::Backup | OperationKind::Convert | OperationKind::Cleanup
         );
-    let mut volumes = running.volumes.iter().filter(|_| needs_source);
-    volumes.find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.into()))
+    if !needs_source {
+        return None;
+    }
+    running
+        .volumes
+        .iter()
+        .find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.into()))
 }
 
 fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: AddSpecs) -> Step {
@@ -70,7 +77,7 @@ fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
     let operation = running.operation;
     let has_last_pass = operation.kind.has_last_pass();
     // A move or a conversion completes its copies only after the tasks have ended.
-    if let Some(fault) = running.missing_copy(view).filter(|_| !has_last_pass) {
+    if !has_last_pass && let Some(fault) = running.missing_copy(view) {
         return Step::Decide(running.fail(fault, now));
     }
     let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
@@ -78,55 +85,79 @@ fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
     let deadline = operation.stopping_since.unwrap_or(now).after(timeout);
     let (unreachable, reachable): (Vec<&Task>, Vec<&Task>) =
         tasks.iter().partition(|task| !has_last_pass && is_unreachable(view, task));
-    let mut safe_at = now;
-    for task in unreachable.iter().filter(|_| !operation.force) {
-        match fenced_at(builder, task) {
-            Some(at) => safe_at = safe_at.max(at),
-            None => return Step::Decide(running.fail(needs_force(view, task), now)),
-        }
-    }
-    for (volume, _) in running.volumes.iter().filter(|_| !operation.force) {
-        match orphan_fenced_at(view, volume) {
-            Ok(at) => safe_at = safe_at.max(at),
-            Err(fault) => return Step::Decide(running.fail(fault, now)),
-        }
-    }
+    let safe_at = match all_fenced_at(builder, running, &unreachable) {
+        Ok(at) => at,
+        Err(fault) => return Step::Decide(running.fail(fault, now)),
+    };
     if let Some(step) = stack_stop::step(view, running, now) {
         return step;
     }
     if let Err(over) = check_disruption(view, &stop(running, &tasks).changes, now) {
         // The second half of the time is for the stop itself.
-        return if deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
-            Step::Wait(Some(now.after(RETRY)))
-        } else {
-            Step::Decide(running.fail(
-                over.fault(if operation.is_scheduled {
-                    "raise its disruption budget"
-                } else {
-                    "add --force"
-                }),
-                now,
-            ))
-        };
+        if deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
+            return Step::Wait(Some(now.after(RETRY)));
+        }
+        let advice =
+            if operation.is_scheduled { "raise its disruption budget" } else { "add --force" };
+        return Step::Decide(running.fail(over.fault(advice), now));
     }
     // Wait for running jobs first: a migration must not be interrupted, and needs its database.
     let job = reachable.iter().find(|task| task.job_iteration.is_some());
-    let awaited = job.or(reachable.first()).or(unreachable.first().filter(|_| safe_at > now));
-    if let Some(task) = awaited.filter(|_| now >= deadline) {
+    let mut awaited = job.or(reachable.first());
+    let awaits_lease = safe_at > now;
+    // An unreachable node can't confirm the stop, so its task counts until the leases have expired.
+    if awaits_lease {
+        awaited = awaited.or(unreachable.first());
+    }
+    if now >= deadline
+        && let Some(task) = awaited
+    {
         let fault = OperationFault::StopTimedOut { task: task.name(), limit: timeout };
         return Step::Decide(running.fail(fault, now));
     }
+    // No job is left, so the other tasks get their order to stop.
     if job.is_none() && tasks.iter().any(|task| task.wanted()) {
         return Step::Decide(stop(running, &tasks));
     }
-    match awaited {
-        Some(_) if safe_at > now => Step::Wait(Some(safe_at.min(deadline))),
-        Some(_) => Step::Wait(Some(deadline)),
-        None if safe_at > now => Step::Wait(Some(safe_at)),
-        None if has_last_pass => Step::Decide(running.enter(OperationPhase::Finishing, now)),
-        None if awaits_turn(view, running, now) => Step::Wait(Some(now.after(TURN_INTERVAL))),
-        None => Step::Decide(switch(builder, running, add_specs)),
+    if awaited.is_some() {
+        let until = if awaits_lease { safe_at.min(deadline) } else { deadline };
+        return Step::Wait(Some(until));
     }
+    // Only an orphaned task may still write.
+    if awaits_lease {
+        return Step::Wait(Some(safe_at));
+    }
+    // Nothing writes any more. A move or a conversion now copies the last changes.
+    if has_last_pass {
+        return Step::Decide(running.enter(OperationPhase::Finishing, now));
+    }
+    if awaits_turn(view, running, now) {
+        return Step::Wait(Some(now.after(TURN_INTERVAL)));
+    }
+    Step::Decide(switch(builder, running, add_specs))
+}
+
+/// When the leases of the `unreachable` tasks and of the orphaned ones have expired; now at the earliest.
+/// Fails if one of them has no lease.
+fn all_fenced_at(
+    builder: &PlanBuilder<'_>,
+    running: &Running<'_>,
+    unreachable: &[&Task],
+) -> Result<ClusterTime, OperationFault> {
+    let view = builder.view;
+    let mut safe_at = builder.now;
+    // The user accepts that a task may still write to the old copy.
+    if running.operation.force {
+        return Ok(safe_at);
+    }
+    for task in unreachable {
+        let at = fenced_at(builder, task).ok_or_else(|| needs_force(view, task))?;
+        safe_at = safe_at.max(at);
+    }
+    for (volume, _) in &running.volumes {
+        safe_at = safe_at.max(orphan_fenced_at(view, volume)?);
+    }
+    Ok(safe_at)
 }
 
 fn switch(
@@ -147,7 +178,7 @@ fn switch(
 /// How long the tasks may take to end. A node that does not answer stops a task only after its lease.
 fn stop_timeout(view: &Snapshot, tasks: &[&Task]) -> Duration {
     let needed = tasks.iter().map(|task| {
-        let lease = task.lease().filter(|_| is_unreachable(view, task));
+        let lease = if is_unreachable(view, task) { task.lease() } else { None };
         stop_time(view, task).saturating_add(lease.unwrap_or_default())
     });
     STOP_TIMEOUT.saturating_add(needed.max().unwrap_or_default())

@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::old_copy::LostWrites;
 use swarm_types::object::volume_operation::OperationKind::{Failover, Standby};
 use swarm_types::object::volume_operation::{Operation, VolumeActivity};
-use swarm_types::{ClusterTime, Service, Volume};
+use swarm_types::{ClusterTime, NodeId, Service, Volume};
 
 use super::running::{Running, Step, VolumeDecision};
 use super::start::OperationRequest;
@@ -24,7 +24,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if volume.policy().auto_failover.is_none() || !is_down {
         return Step::Wait(None);
     }
-    let is_idle = |it: &Allowed<'_>| it.volumes.iter().all(|it| it.operation().is_none());
+    let is_idle = |allowed: &Allowed<'_>| allowed.volumes.iter().all(|it| it.operation().is_none());
     let Some(allowed) = assess(view, volume, now).ok().filter(is_idle) else {
         // No event of the volume says that the standby node has room again.
         return Step::Wait(Some(now.after(RETRY)));
@@ -61,22 +61,32 @@ pub(super) fn withdraw(
 /// True while the switch must wait for another group that fails over to the same node. That node may have
 /// room for only one of them, and the other one must then keep its writes.
 pub(super) fn awaits_turn(view: &Snapshot, running: &Running<'_>, now: ClusterTime) -> bool {
-    let Operation { id, node, .. } = *running.operation;
-    let goes_first = |it: &Operation| {
-        is_automatic(it) && it.node == node && it.stopping_since.is_some() && it.id < id
-    };
-    let is_short = |&(service, count): &(&Service, u64)| {
+    // A user's failover doesn't wait for other groups.
+    if !is_automatic(running.operation) {
+        return false;
+    }
+    let node = running.operation.node;
+    view.volumes_concerning(node).any(|volume| {
+        volume.operations().any(|other| switches_before(other, running.operation))
+            || awaits_tasks(view, volume, node, now)
+    })
+}
+
+/// Of two automatic failovers that are about to switch to one node, the one with the lower id goes first.
+fn switches_before(other: &Operation, own: &Operation) -> bool {
+    let is_rival = is_automatic(other) && other.node == own.node;
+    is_rival && other.stopping_since.is_some() && other.id < own.id
+}
+
+/// Whether the volume has just failed over to `node`, and its services have yet to take their room there.
+fn awaits_tasks(view: &Snapshot, volume: &Volume, node: NodeId, now: ClusterTime) -> bool {
+    if volume.node != Some(node) || !has_just_switched(volume, now) {
+        return false;
+    }
+    let lacks_tasks = |&(service, count): &(&Service, u64)| {
         service.job.is_none() && count > placed_tasks(view, service, node)
     };
-    let awaits_tasks = |volume: &Volume| {
-        volume.node == Some(node)
-            && has_just_switched(volume, now)
-            && VolumeGroup::of(view, volume).services.iter().any(is_short)
-    };
-    is_automatic(running.operation)
-        && view
-            .volumes_concerning(node)
-            .any(|it| it.operations().any(goes_first) || awaits_tasks(it))
+    VolumeGroup::of(view, volume).services.iter().any(lacks_tasks)
 }
 
 /// The writes that the switch of an automatic failover leaves behind; `None` for other operations.
@@ -85,8 +95,10 @@ pub(super) fn lost_writes(
     running: &Running<'_>,
     now: ClusterTime,
 ) -> Option<LostWrites> {
-    let allowed =
-        is_automatic(running.operation).then(|| assess(view, running.first, now))?.ok()?;
+    if !is_automatic(running.operation) {
+        return None;
+    }
+    let allowed = assess(view, running.first, now).ok()?;
     let until = allowed.lease_ends_at.wall(allowed.standby.clock_ahead);
     Some(LostWrites { node: allowed.source.id, since: allowed.standby.wall_taken_at(), until })
 }

@@ -1,7 +1,7 @@
 //! Operations on the volumes of members wait for the [disruption budget](crate::plan::disruption), or are refused.
 
 use swarm_state::Snapshot;
-use swarm_types::{ClusterTime, ObjectId, Reason, TaskState, Volume};
+use swarm_types::{ClusterTime, ObjectId, Reason, Task, TaskState, Volume};
 
 use super::OperationRequest;
 use super::running::VolumeDecision;
@@ -49,18 +49,28 @@ pub(super) fn has_turn(
     is_due_longer: impl Fn(&Volume) -> bool,
     now: ClusterTime,
 ) -> bool {
-    let comes_first = |object: ObjectId| match object {
-        _ if decision.expect.iter().any(|own| own.object == object) => false,
-        ObjectId::Volume(id) => view
-            .volume(&id)
-            .is_some_and(|it| it.blocking_operation().is_some() || is_due_longer(it)),
-        ObjectId::Task(id) => view.task(&id).is_some_and(|old| {
-            let mut slot =
-                old.template.service.iter().flat_map(|it| view.tasks_in_slot(it, old.slot));
-            slot.any(|new| (new.desired, new.status.state) == (TaskState::Ready, TaskState::Ready))
-        }),
-        _ => false,
+    let comes_first = |object: ObjectId| {
+        // The operation doesn't wait for its own volumes.
+        if decision.expect.iter().any(|own| own.object == object) {
+            return false;
+        }
+        match object {
+            ObjectId::Volume(id) => view.volume(&id).is_some_and(|volume| {
+                volume.blocking_operation().is_some() || is_due_longer(volume)
+            }),
+            ObjectId::Task(id) => {
+                view.task(&id).is_some_and(|task| has_prepared_update(view, task))
+            }
+            _ => false,
+        }
     };
-    let members = check_disruption(view, &decision.changes, now);
-    members.is_ok_and(|all| !all.iter().any(|it| comes_first(it.object)))
+    let Ok(members) = check_disruption(view, &decision.changes, now) else { return false };
+    !members.iter().any(|member| comes_first(member.object))
+}
+
+/// Whether a new task is ready in the slot of `old`, and only waits for its order to start.
+fn has_prepared_update(view: &Snapshot, old: &Task) -> bool {
+    let Some(service) = old.template.service else { return false };
+    view.tasks_in_slot(&service, old.slot)
+        .any(|new| new.desired == TaskState::Ready && new.status.state == TaskState::Ready)
 }

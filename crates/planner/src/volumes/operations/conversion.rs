@@ -41,30 +41,44 @@ pub(super) fn delayed_until(
 
 /// True during a start, a rollout or a migration that involves the group's services.
 fn is_changing(view: &Snapshot, group: &VolumeGroup<'_>) -> bool {
-    let migrates = |service: &Service| {
-        service.is_awaited && view.tasks_of_service(&service.id).any(|it| it.may_have_process())
-    };
-    let is_released = |stack: &str| {
-        newest(view, stack).is_some_and(|it| it.status.state.is_active())
-            || services_of(view, stack).into_values().any(migrates)
-    };
-    let rolls_out = group.services.iter().any(|(service, _)| {
-        let stack = service.spec.annotations.stack();
-        service.is_updating() || migrates(service) || !stack.is_empty() && is_released(stack)
-    });
+    if group.services.iter().any(|(service, _)| is_in_release(view, service)) {
+        return true;
+    }
     let tasks = tasks_of(view, group.volumes.iter().copied());
-    rolls_out || tasks.iter().any(|it| it.wanted() && it.status.state == TaskState::Starting)
+    tasks.iter().any(|task| task.wanted() && task.status.state == TaskState::Starting)
+}
+
+/// Whether the service or its stack is rolling out, or runs a migration.
+fn is_in_release(view: &Snapshot, service: &Service) -> bool {
+    if service.is_updating() || is_migrating(view, service) {
+        return true;
+    }
+    let stack = service.spec.annotations.stack();
+    if stack.is_empty() {
+        return false;
+    }
+    // The deployment may not have reached this service yet.
+    if newest(view, stack).is_some_and(|release| release.status.state.is_active()) {
+        return true;
+    }
+    // A migration reaches its database over the network, so the whole stack counts.
+    services_of(view, stack).into_values().any(|other| is_migrating(view, other))
+}
+
+fn is_migrating(view: &Snapshot, service: &Service) -> bool {
+    service.is_awaited && view.tasks_of_service(&service.id).any(|task| task.may_have_process())
 }
 
 /// Forgets that an admin has removed a volume's label while its group still has another one. Whoever removes
 /// the last label decides, and that may be a deployer or a rollback.
 pub(super) fn stay_in_pool(group: &VolumeGroup<'_>) -> Option<VolumeDecision> {
     let leaving = group.volumes.iter().find(|it| it.activity.leaves_pool)?;
-    group.needs_pool().then(|| {
-        let mut decision = VolumeDecision::default();
-        decision.set(leaving, VolumeActivity { leaves_pool: false, ..leaving.activity.clone() });
-        decision
-    })
+    if !group.needs_pool() {
+        return None;
+    }
+    let mut decision = VolumeDecision::default();
+    decision.set(leaving, VolumeActivity { leaves_pool: false, ..leaving.activity.clone() });
+    Some(decision)
 }
 
 /// Ends a conversion before its stop if the labels have changed again, or if a release has begun meanwhile.
@@ -88,16 +102,17 @@ pub(super) fn withdraw(
         }
         OperationPhase::Preparing | OperationPhase::Freezing | OperationPhase::Finishing => false,
     };
-    gives_way.then(|| {
-        let mut decision = VolumeDecision::default();
-        for &(volume, operation) in &running.volumes {
-            let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
-            obsolete::leave_unfinished(&mut activity, operation);
-            if !is_needless {
-                retry::record_giving_way(operation, now, &mut activity);
-            }
-            decision.set(volume, activity);
+    if !gives_way {
+        return None;
+    }
+    let mut decision = VolumeDecision::default();
+    for &(volume, operation) in &running.volumes {
+        let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
+        obsolete::leave_unfinished(&mut activity, operation);
+        if !is_needless {
+            retry::record_giving_way(operation, now, &mut activity);
         }
-        decision
-    })
+        decision.set(volume, activity);
+    }
+    Some(decision)
 }

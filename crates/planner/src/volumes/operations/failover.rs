@@ -27,11 +27,13 @@ pub(super) fn as_move(
     volume: &Volume,
     request: &OperationRequest,
 ) -> Result<Option<(OperationRequest, String)>, String> {
-    let is_healthy =
-        || VolumeGroup::of(view, volume).volumes.iter().all(|it| is_readable(view, it));
-    let Some(source) = volume.node.filter(|_| request.kind == Failover && is_healthy()) else {
+    if request.kind != Failover {
         return Ok(None);
-    };
+    }
+    let Some(source) = volume.node else { return Ok(None) };
+    if !VolumeGroup::of(view, volume).volumes.iter().all(|member| is_readable(view, member)) {
+        return Ok(None);
+    }
     let name = volume.name();
     let host = node_name(view, source);
     let standby = volume.activity.standby.as_ref().ok_or_else(|| {
@@ -84,13 +86,14 @@ pub(super) fn with_advice(
     fault: OperationFault,
 ) -> OperationFault {
     let is_move = running.operation.failover_began_as.is_some() && running.operation.kind == Move;
-    match running.first.node.filter(|_| is_move && can_use_standby(view, running)) {
-        Some(source) => OperationFault::FailoverMoveFailed {
-            volume: running.first.name().to_owned(),
-            node: node_name(view, source),
-            cause: Box::new(fault),
-        },
-        None => fault,
+    if !is_move || !can_use_standby(view, running) {
+        return fault;
+    }
+    let Some(source) = running.first.node else { return fault };
+    OperationFault::FailoverMoveFailed {
+        volume: running.first.name().to_owned(),
+        node: node_name(view, source),
+        cause: Box::new(fault),
     }
 }
 
@@ -100,9 +103,11 @@ pub(super) fn late_loss(
     running: &Running<'_>,
     now: ClusterTime,
 ) -> Option<OperationWarning> {
-    let kinds = (running.operation.failover_began_as, running.operation.kind);
-    let standby =
-        running.first.activity.standby.as_ref().filter(|_| kinds == (Some(Move), Failover))?;
+    let operation = running.operation;
+    if operation.failover_began_as != Some(Move) || operation.kind != Failover {
+        return None;
+    }
+    let standby = running.first.activity.standby.as_ref()?;
     let node = node_name(view, standby.node);
     Some(OperationWarning::FellBackToStandby { node, age: now.since(standby.taken_at) })
 }

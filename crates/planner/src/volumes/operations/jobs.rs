@@ -34,20 +34,25 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let worker = running.worker()?;
     let is_transfer = operation.kind.is_transfer();
     let is_receiver = is_transfer && operation.node == node;
-    let has_work = is_transfer
-        || operation.kind.has_last_pass()
-        || operation.phase != OperationPhase::Stopping;
-    if !has_work || !is_receiver && worker != node || fault(view, running).is_some() {
+    // The node has no part in it, such as the old node of a failover.
+    if !is_receiver && worker != node {
+        return None;
+    }
+    // While the leader stops the tasks, the job stays only if the node has more to copy afterwards.
+    let copies_again = is_transfer || operation.kind.has_last_pass();
+    if operation.phase == OperationPhase::Stopping && !copies_again {
+        return None;
+    }
+    // The leader is about to end the operation.
+    if fault(view, running).is_some() {
         return None;
     }
     let peer = is_transfer.then_some(if is_receiver { worker } else { operation.node });
     let peer_node = peer.and_then(|id| view.node(&id));
-    let peer_addr = peer_node.filter(|_| !is_receiver).and_then(|node| node.peer_addr());
-    let peer_keys = peer_node.into_iter().flat_map(|it| [&it.key_fingerprint, &it.manager_key]);
-    let needs_images = operation.node == node && operation.kind != OperationKind::Convert;
-    let needs_images = needs_images && (is_transfer || operation.kind.switches_copy());
-    // The images of a bad release may be missing, and must not delay the way back.
-    let stays = operation.restore.is_some() && running.first.node == Some(node);
+    // The sender connects to the receiver.
+    let peer_addr = if is_receiver { None } else { peer_node.and_then(|node| node.peer_addr()) };
+    let peer_keys =
+        peer_node.into_iter().flat_map(|peer| [&peer.key_fingerprint, &peer.manager_key]);
     Some(VolumeJob {
         id: operation.id,
         volumes: running.volumes.iter().map(|(volume, it)| for_job(view, volume, it)).collect(),
@@ -55,10 +60,24 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
         peer_keys: peer_keys.filter(|key| !key.is_empty()).cloned().collect(),
         peer_addr: peer_addr.map(|addr| addr.to_string()).unwrap_or_default(),
         is_receiver,
-        images: if needs_images && !stays { images(view, running.first) } else { Vec::new() },
+        images: if needs_images(running, node) { images(view, running.first) } else { Vec::new() },
         repositories: Vec::new(),
         repository_fault: None,
     })
+}
+
+/// Whether the node must pull the images of the volumes' services, because it may get their tasks.
+fn needs_images(running: &Running<'_>, node: NodeId) -> bool {
+    let operation = running.operation;
+    // Only the node of the new copy gets tasks, and a conversion leaves them where they are.
+    if operation.node != node || operation.kind == OperationKind::Convert {
+        return false;
+    }
+    // A restore in place may undo a bad release. Its images may be missing, and must not delay that.
+    if operation.restore.is_some() && running.first.node == Some(node) {
+        return false;
+    }
+    operation.kind.is_transfer() || operation.kind.switches_copy()
 }
 
 /// Leaves out what changes with each report, so that the job is not sent again for it.
@@ -85,7 +104,10 @@ fn for_job(view: &Snapshot, volume: &Volume, operation: &Operation) -> Volume {
 fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
     let mut images = BTreeMap::new();
     for (service, tasks) in VolumeGroup::of(view, volume).services {
-        let Some(container) = service.spec.task.container().filter(|_| tasks > 0) else { continue };
+        if tasks == 0 {
+            continue;
+        }
+        let Some(container) = service.spec.task.container() else { continue };
         let owner = service.spec.annotations.image_owner();
         let pull = ImagePull {
             image: container.image.clone(),
@@ -114,10 +136,13 @@ pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
 #[must_use]
 pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     let has_name = |volume: &Volume| {
-        let mut moved = volume.activity.moved_from.iter().filter(|it| it.node == node);
-        let mark = || view.node(&node)?.volume(volume.name())?.mark;
         // After a conversion, the adoption of the new copy renames the old one.
-        volume.node != Some(node) && moved.any(|it| mark().is_some_and(|mark| mark.id == it.copy))
+        if volume.node == Some(node) {
+            return false;
+        }
+        let named_copy = || view.node(&node)?.volume(volume.name())?.mark;
+        let mut sources = volume.activity.moved_from.iter().filter(|source| source.node == node);
+        sources.any(|source| named_copy().is_some_and(|mark| mark.id == source.copy))
     };
     view.volumes_concerning(node)
         .filter(|volume| has_name(volume))

@@ -21,8 +21,11 @@ const MAX_UNFINISHED: usize = 8;
 /// The copies that the node must remove now.
 #[must_use]
 pub fn obsolete_copies(view: &Snapshot, node: NodeId) -> Vec<ObsoleteCopy> {
-    let is_trusted = !view.is_drill() && view.unreported_nodes().next().is_none();
-    let copies = view.node(&node).filter(|_| is_trusted).into_iter().flat_map(|it| &it.volumes);
+    // After a cluster restore, the records may be older than the copies.
+    if view.is_drill() || view.unreported_nodes().next().is_some() {
+        return Vec::new();
+    }
+    let copies = view.node(&node).into_iter().flat_map(|it| &it.volumes);
     copies.filter_map(|copy| obsolete(view, node, copy)).collect()
 }
 
@@ -30,12 +33,22 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     let mark = copy.mark?;
     let volume = view.volume(&mark.volume)?;
     let record = volume.superseded_copy(node, &copy.name, copy.mark)?;
-    let is_safe = matches!(volume.copy, CurrentCopy::Recorded { .. })
-        && is_readable(view, volume)
-        && volume.operations().all(|it| !it.kind.switches_copy());
-    let is_mounted = view.tasks_mounting(&copy.name).any(|task| task.node == Some(node));
+    if record.awaits_round {
+        return None;
+    }
+    // Without a usable current copy, this one may be the last with the data.
+    if !matches!(volume.copy, CurrentCopy::Recorded { .. }) || !is_readable(view, volume) {
+        return None;
+    }
+    // The current copy is about to be replaced.
+    if volume.operations().any(|operation| operation.kind.switches_copy()) {
+        return None;
+    }
+    if view.tasks_mounting(&copy.name).any(|task| task.node == Some(node)) {
+        return None;
+    }
     let keep_as = if record.joins_history { Some(replaced(volume, copy)?) } else { None };
-    (is_safe && !is_mounted && !record.awaits_round).then(|| ObsoleteCopy {
+    Some(ObsoleteCopy {
         name: copy.name.clone(),
         copy: mark.id,
         snapshot: record.snapshot.clone(),

@@ -42,7 +42,9 @@ fn handled(volume: &Volume) -> u64 {
 
 /// The oldest release that waits for a restore point of the volume.
 fn pending(view: &Snapshot, volume: &Volume) -> Option<Release> {
-    volume.history().filter(|_| !view.is_drill())?;
+    if volume.history().is_none() || view.is_drill() {
+        return None;
+    }
     // A migration reaches its database over the network, so the whole stack counts.
     let mut services = users_of(view, volume.name(), volume.slot);
     if !volume.stack.is_empty() {
@@ -72,9 +74,9 @@ pub(crate) fn is_release(service: &Service, revision: &Revision) -> bool {
 fn at_risk<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item = &'v Volume> {
     let stack = service.spec.annotations.stack();
     let volumes = view.volumes().map(|it| &**it).filter(|it| it.history().is_some());
-    volumes.filter(move |it| {
-        !stack.is_empty() && it.stack == stack
-            || Mounter::of_service(service).has_volume(view, it.name(), it.slot)
+    volumes.filter(move |volume| {
+        let is_in_stack = !stack.is_empty() && volume.stack == stack;
+        is_in_stack || Mounter::of_service(service).has_volume(view, volume.name(), volume.slot)
     })
 }
 
@@ -84,8 +86,13 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
     let volume = at_risk(view, service).find(|volume| {
         let activity = &volume.activity;
         let is_running = activity.snapshot.as_ref().is_some_and(|it| it.is_scheduled);
-        is_running && activity.release_point.as_ref().is_some_and(|it| it.first <= changed)
-            || changed > handled(volume) && pending(view, volume).is_some()
+        // The restore point for this change is being taken.
+        if is_running && activity.release_point.as_ref().is_some_and(|point| point.first <= changed)
+        {
+            return true;
+        }
+        // It has yet to start.
+        changed > handled(volume) && pending(view, volume).is_some()
     })?;
     let fault = TaskFault::AwaitsVolumeOperation {
         volume: volume.name().to_owned(),
@@ -141,8 +148,12 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let mut changed = BTreeMap::<VolumeId, Volume>::new();
     for other in saved_with(view, volume) {
         let Some(own) = pending(view, other) else { continue };
+        // An earlier restore point is still being taken.
+        if other.activity.snapshot.is_some() {
+            return Step::Wait(Some(now.after(RETRY)));
+        }
         let warning = match check(view, other, &request, now) {
-            _ if other.activity.snapshot.is_some() => return Step::Wait(Some(now.after(RETRY))),
+            // A volume without data has nothing to lose, so it needs no warning.
             _ if !other.copy.has_data() => None,
             Ok(group) => {
                 point.add(&group);

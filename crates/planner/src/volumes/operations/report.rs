@@ -73,15 +73,20 @@ fn done(
     ids: &mut IdSource,
     clock: ClockReading,
 ) -> Result<VolumeDecision, OperationFault> {
-    fault(view, running).map_or(Ok(()), Err)?;
+    if let Some(fault) = fault(view, running) {
+        return Err(fault);
+    }
     check_result(view, part, result)?;
     let mut results = Vec::new();
     for other in running.parts() {
-        match other.operation.reported.as_ref() {
-            _ if other.operation.node == part.operation.node => results.push((other, result)),
-            Some(reported) => results.push((other, reported)),
-            None => return Ok(await_others(running, part, result)),
+        if other.operation.node == part.operation.node {
+            results.push((other, result));
+            continue;
         }
+        let Some(reported) = other.operation.reported.as_ref() else {
+            return Ok(await_others(running, part, result));
+        };
+        results.push((other, reported));
     }
     let kind = running.operation.kind;
     match result.phase {
@@ -206,12 +211,11 @@ fn record(
                 if !is_idle {
                     obsolete::leave_standby(&mut activity);
                 }
+                // An idle round has made no new copy, so the earlier one stays.
+                let kept = activity.standby.take();
                 activity.standby = Some(StandbyCopy {
                     node: operation.node,
-                    name: activity
-                        .standby
-                        .take()
-                        .map_or_else(|| operation.copy.clone(), |it| it.name),
+                    name: kept.map_or_else(|| operation.copy.clone(), |standby| standby.name),
                     snapshot: snapshots.next().cloned().unwrap_or_default(),
                     round_started_at: started_at,
                     taken_at,

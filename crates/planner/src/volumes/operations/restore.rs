@@ -69,10 +69,12 @@ pub(crate) fn start_restore(
     decision.warnings.dedup();
     let copies = Vec::from_iter(planned.iter().map(|(volume, it)| (*volume, it.node)));
     let has_local_source = planned.iter().any(|(_, it)| it.backup_source().is_none());
-    match check_placement(view, &copies) {
-        Err(why) if has_local_source || request.stack.is_none() => return Err(why),
+    if let Err(why) = check_placement(view, &copies) {
+        if has_local_source || request.stack.is_none() {
+            return Err(why);
+        }
         // After the loss of a host, the data must come back even if its services cannot run yet.
-        checked => decision.warnings.extend(checked.err()),
+        decision.warnings.push(why);
     }
     let nodes = BTreeSet::from_iter(planned.iter().map(|(_, it)| it.node));
     let volumes = Vec::from_iter(targets.iter().map(|(volume, _)| volume));
@@ -138,11 +140,13 @@ fn check_source(volume: &Volume, source: &RestoreSource, id: OperationId) -> Res
 }
 
 fn old_copy(view: &Snapshot, source: &RestoreSource, node: NodeId) -> Option<CopyId> {
+    if source.kind != SourceKind::Local {
+        return None;
+    }
     let volume = view.volume_by_name(&source.volume)?;
-    let node = view.node(&node).filter(|_| source.kind == SourceKind::Local)?;
-    node.volumes.iter().find_map(|copy| {
+    view.node(&node)?.volumes.iter().find_map(|copy| {
         let id = volume.old_copy_id(volume.old_copy(&copy.name, copy.mark)?)?;
-        copy.mark.filter(|_| id.as_str() == source.id).map(|mark| mark.id)
+        if id.as_str() == source.id { copy.mark.map(|mark| mark.id) } else { None }
     })
 }
 
@@ -153,9 +157,10 @@ pub(super) fn review(
     volumes: &[&Volume],
     node: NodeId,
 ) -> Result<Vec<String>, String> {
-    let Some(first) = volumes.first().filter(|_| request.kind == OperationKind::Restore) else {
+    if request.kind != OperationKind::Restore {
         return Ok(Vec::new());
-    };
+    }
+    let Some(first) = volumes.first() else { return Ok(Vec::new()) };
     let mut warnings = Vec::new();
     if request.has_local_source() {
         check_placement(view, &Vec::from_iter(volumes.iter().map(|it| (*it, node))))?;
@@ -163,28 +168,42 @@ pub(super) fn review(
         let unfit = check_host(view, &VolumeGroup::of(view, first), node).err();
         warnings.extend(unfit.map(|it| it.with_advice()));
     }
-    let stack = &first.stack;
-    let others = view.volumes().filter(|it| {
-        it.stack == *stack
-            && it.scope == VolumeScope::Single
-            && it.copy.has_data()
-            && volumes.iter().all(|own| own.id != it.id)
-    });
-    let mut others = Vec::from_iter(others.map(|it| it.name()));
-    others.sort_unstable();
-    // `swarm restore` brings back all lost volumes, one by one.
-    let is_recovery = view.cluster().is_some_and(|it| it.restored.is_some())
-        && !request.with_group
-        && !is_readable(view, first);
-    if !is_recovery && !stack.is_empty() && !others.is_empty() {
-        warnings.push(format!(
-            "volume {} may no longer match the data in {}: `swarm stack restore {stack} --at \
-             TIME` restores a stack's volumes together",
-            request.volume,
-            others.join(", ")
-        ));
-    }
+    warnings.extend(mismatch_warning(view, request, volumes));
     Ok(warnings)
+}
+
+/// The warning that the stack's other volumes keep their data, while the `restored` ones go back in time.
+fn mismatch_warning(
+    view: &Snapshot,
+    request: &OperationRequest,
+    restored: &[&Volume],
+) -> Option<String> {
+    let first = restored.first()?;
+    let stack = &first.stack;
+    if stack.is_empty() {
+        return None;
+    }
+    // `swarm restore` brings back all lost volumes, one by one.
+    let is_cluster_restored = view.cluster().is_some_and(|cluster| cluster.restored.is_some());
+    if is_cluster_restored && !request.with_group && !is_readable(view, first) {
+        return None;
+    }
+    let others = view
+        .volumes()
+        .filter(|volume| volume.stack == *stack)
+        .filter(|volume| volume.scope == VolumeScope::Single && volume.copy.has_data())
+        .filter(|volume| restored.iter().all(|own| own.id != volume.id));
+    let mut names = Vec::from_iter(others.map(|volume| volume.name()));
+    if names.is_empty() {
+        return None;
+    }
+    names.sort_unstable();
+    Some(format!(
+        "volume {} may no longer match the data in {}: `swarm stack restore {stack} --at \
+         TIME` restores a stack's volumes together",
+        request.volume,
+        names.join(", ")
+    ))
 }
 
 /// Refuses new copies on nodes where their services could not use them.
@@ -218,5 +237,6 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
 /// The period of the history that a replaced copy joins now; `None` if it stays an old copy. The copy
 /// on a lost node stays, because that node may return after the period, with writes that nobody has seen.
 pub(crate) fn kept_for(view: &Snapshot, volume: &Volume) -> Option<Duration> {
-    period(view, volume).filter(|_| is_pooled(view, volume) && is_readable(view, volume))
+    let period = period(view, volume)?;
+    (is_pooled(view, volume) && is_readable(view, volume)).then_some(period)
 }

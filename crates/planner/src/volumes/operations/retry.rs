@@ -76,12 +76,17 @@ fn conversion_delay(
 fn round_delay(volume: &Volume, round: Option<&Operation>, fault: &OperationFault) -> Duration {
     let last = volume.activity.retry_delay;
     let policy = volume.policy();
-    let is_costly = round.is_some_and(|it| {
-        let sent = it.progress.bytes;
-        sent >= LARGE_INCREMENT || sent > 0 && !renews_standby(volume, it)
+    let is_costly = round.is_some_and(|round| {
+        let sent = round.progress.bytes;
+        let is_full_copy = sent > 0 && !renews_standby(volume, round);
+        is_full_copy || sent >= LARGE_INCREMENT
     });
     // An automatic failover needs a recent copy.
-    let interval = policy.standby.filter(|_| policy.auto_failover.is_none()).unwrap_or_default();
+    let interval = if policy.auto_failover.is_some() {
+        Duration::ZERO
+    } else {
+        policy.standby.unwrap_or_default()
+    };
     if is_costly {
         last.saturating_mul(4).clamp(SHORT_LIMIT, 2 * HOUR)
     } else if *fault == OperationFault::Cancelled {
@@ -102,7 +107,9 @@ fn is_fault_of_target(volume: &Volume, round: &Operation, fault: &OperationFault
         fault,
         OperationFault::Copy(PeerFailed { .. } | PeerTimedOut { .. } | PeerUnreachable { .. })
     );
-    is_of_peer && !(renews_standby(volume, round) && volume.activity.retry_delay.is_zero())
+    let gets_second_attempt =
+        renews_standby(volume, round) && volume.activity.retry_delay.is_zero();
+    is_of_peer && !gets_second_attempt
 }
 
 /// When the volume's conversion may start again; `None` unless the last one has failed or given way.
@@ -118,14 +125,14 @@ pub(super) fn round_at(view: &Snapshot, volume: &Volume) -> Option<ClusterTime> 
     // A node that joins or returns may be what the round lacked, and a release waits for a round.
     let arrivals = view.nodes().flat_map(|it| [it.status.activated_at, it.status.returned_at]);
     let has_news = arrivals.chain([last_migration(view, volume)]).any(|at| at > Some(failed_at));
-    Some(failed_at.after(if !has_news {
-        delay
-    } else if delay > LONG_LIMIT {
-        // The full copy itself may be what takes the node down.
-        LONG_LIMIT
-    } else {
-        Duration::ZERO
-    }))
+    if !has_news {
+        return Some(failed_at.after(delay));
+    }
+    // The full copy itself may be what takes the node down.
+    if delay > LONG_LIMIT {
+        return Some(failed_at.after(LONG_LIMIT));
+    }
+    Some(failed_at)
 }
 
 fn failed_at(volume: &Volume, kind: OperationKind) -> Option<ClusterTime> {

@@ -146,7 +146,7 @@ impl<'v> Running<'v> {
 
     pub(super) fn success(&self, now: ClusterTime) -> OperationOutcome {
         let Operation { id, kind, failover_began_as, stopping_since, .. } = *self.operation;
-        let kind = failover_began_as.map_or(kind, |_| OperationKind::Failover);
+        let kind = if failover_began_as.is_some() { OperationKind::Failover } else { kind };
         let pause = stopping_since.map_or(Duration::ZERO, |since| now.since(since));
 
         OperationOutcome { id, kind, ended_at: now, fault: None, warnings: Vec::new(), pause }
@@ -173,9 +173,10 @@ impl<'v> Running<'v> {
         let lost_writes = auto_failover::lost_writes(view, self, now);
         // The outage of the services began with the loss of that node, not with this operation.
         let old_node = self.first.node.and_then(|node| view.node(&node));
-        if old_node.is_none_or(|node| {
+        let was_out_of_service = old_node.is_none_or(|node| {
             node.status.state != NodeState::Ready || node.pool_fault(self.first.name()).is_some()
-        }) {
+        });
+        if was_out_of_service {
             outcome.pause = Duration::ZERO;
         }
         for &(volume, operation) in &self.volumes {
@@ -222,6 +223,13 @@ fn continued(
         && !VolumeGroup::of(view, volume).needs_pool()
         && is_pooled(view, volume);
     activity.leaves_pool |= leaves_pool;
+    if operation.kind == OperationKind::Restore {
+        // Unless the replaced copy joins the history, nothing can undo the restore.
+        restore::kept_for(view, volume)?;
+        obsolete::leave_to_history(&mut activity, volume);
+        activity.forget_failures();
+        return Some(activity);
+    }
     if operation.kind.has_last_pass() {
         // A standby copy on a third node stays valid, but would keep that node's pool after the last label.
         if leaves_pool || activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
@@ -235,11 +243,6 @@ fn continued(
         activity.moved_from.retain(|it| Some(it.moved_at) <= standby_at);
         obsolete::leave_current(&mut activity, volume);
         activity.orphaned_writer = None;
-    } else if operation.kind == OperationKind::Restore && restore::kept_for(view, volume).is_some()
-    {
-        obsolete::leave_to_history(&mut activity, volume);
-        activity.forget_failures();
-        return Some(activity);
     } else {
         return None;
     }

@@ -48,8 +48,8 @@ pub(super) fn step(view: &Snapshot, running: &Running<'_>, now: ClusterTime) -> 
 fn live_tasks<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Task> {
     let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
     let is_live = |task: &&Task| {
-        task.wanted() && !task.status.state.is_terminal()
-            || task.may_run() && !is_unreachable(view, task)
+        let awaits_order = task.wanted() && !task.status.state.is_terminal();
+        awaits_order || (task.may_run() && !is_unreachable(view, task))
     };
     tasks.filter(is_live).collect()
 }

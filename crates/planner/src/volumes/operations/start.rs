@@ -8,13 +8,11 @@ use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::labels::Kind;
 use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
-    Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress, VolumeActivity,
+    Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress,
 };
 use swarm_types::spec::Annotations;
 use swarm_types::volume_names::copy_name;
-use swarm_types::{
-    Change, ClusterTime, IdSource, Meta, Node, NodeId, OperationId, Volume, VolumeId,
-};
+use swarm_types::{Change, ClusterTime, IdSource, Node, NodeId, OperationId, Volume, VolumeId};
 
 use super::advance::needs_force;
 use super::budget;
@@ -26,6 +24,7 @@ use crate::facts::node_names::{hostname, node_name};
 use crate::fit::services::best_node_for;
 use crate::volumes::automatic::Ephemeral;
 use crate::volumes::backup_hook;
+use crate::volumes::creation::blank_volume;
 use crate::volumes::declaration::declared_labels;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
@@ -69,7 +68,6 @@ impl OperationRequest {
     /// A request without options.
     #[must_use]
     pub fn new(id: OperationId, kind: OperationKind, volume: &str) -> Self {
-        let (snapshot, new_volume, copy) = Default::default();
         let volume = volume.to_owned();
         Self {
             id,
@@ -78,9 +76,9 @@ impl OperationRequest {
             stack: String::new(),
             node: None,
             source: None,
-            snapshot,
-            new_volume,
-            copy,
+            snapshot: String::new(),
+            new_volume: String::new(),
+            copy: String::new(),
             force: false,
             with_group: false,
             by_deployer: false,
@@ -137,10 +135,8 @@ pub fn start_operation(
     now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
     let is_invalid = |text: &&String| text.len() > 255 || text.contains(char::is_control);
-    if [&request.snapshot, &request.stack, &request.new_volume, &request.copy]
-        .iter()
-        .any(is_invalid)
-    {
+    let texts = [&request.snapshot, &request.stack, &request.new_volume, &request.copy];
+    if texts.iter().any(is_invalid) {
         return Err("invalid snapshot or volume name: use at most 255 printable bytes".to_owned());
     }
     // A backup outlives the fork's record, so nothing would keep it from later users of the name.
@@ -157,6 +153,7 @@ pub fn start_operation(
     let Some(volume) = view.volume_by_name(&request.volume) else {
         return start_on_new_volume(view, request, ids, now);
     };
+    // While the current copies can be read, a failover runs as a move.
     let (moving, note) = as_move(view, volume, request)?.unzip();
     let actual = moving.as_ref().unwrap_or(request);
     let failover_began_as = (request.kind == OperationKind::Failover).then_some(actual.kind);
@@ -196,16 +193,8 @@ pub(super) fn end_other_operations(
     for volume in volumes {
         let all = Running::all_of(view, volume);
         for running in all.iter().filter(|it| it.operation.kind.excludes(request.kind)) {
-            let Operation { kind, is_scheduled, phase, .. } = *running.operation;
-            // The managers notice a dead host only after its heartbeat has timed out.
-            let is_given_up =
-                running.parts().iter().any(|it| is_node_unreachable(view, it.worker()))
-                    || request.force && !kind.switches_copy();
-            // A conversion that is replaced now would stop the services a second time.
-            let has_stopped = kind == OperationKind::Convert && phase != OperationPhase::Copying;
-            let gives_way =
-                is_scheduled && !has_stopped || is_given_up && request.kind.switches_copy();
-            if !gives_way {
+            let Operation { kind, is_scheduled, .. } = *running.operation;
+            if !gives_way(view, running, request) {
                 return Err(volume.busy_reason().unwrap_or_default());
             }
             let fault = Some(OperationFault::Replaced { by: request.kind.as_str().to_owned() });
@@ -226,6 +215,25 @@ pub(super) fn end_other_operations(
         }
     }
     Ok(changed)
+}
+
+/// Whether the request may replace a running operation that excludes it.
+fn gives_way(view: &Snapshot, running: &Running<'_>, request: &OperationRequest) -> bool {
+    let Operation { kind, is_scheduled, phase, .. } = *running.operation;
+    // The leader starts its own operations again, but a conversion would stop the services a second time.
+    let has_stopped_services = kind == OperationKind::Convert && phase != OperationPhase::Copying;
+    if is_scheduled && !has_stopped_services {
+        return true;
+    }
+    // A request that leaves the current copy as it is, such as a backup, can wait.
+    if !request.kind.switches_copy() {
+        return false;
+    }
+    if request.force && !kind.switches_copy() {
+        return true;
+    }
+    // The managers notice a dead host only after its heartbeat has timed out.
+    running.parts().iter().any(|part| is_node_unreachable(view, part.worker()))
 }
 
 fn start_on_new_volume(
@@ -264,23 +272,8 @@ pub(crate) fn empty_volume(view: &Snapshot, id: VolumeId, name: &str, stack: &st
     }
     let mut labels = declared.clone();
     labels.remove(SCOPE_LABEL);
-    Volume {
-        id,
-        meta: Meta::default(),
-        annotations: Annotations::of(Kind::Volume, name.to_owned(), labels),
-        declared,
-        stack: stack.to_owned(),
-        former_stacks: Vec::new(),
-        scope: VolumeScope::Single,
-        slot: 1,
-        anonymous_path: String::new(),
-        images: Vec::new(),
-        node: None,
-        removed_hostname: String::new(),
-        generation: 1,
-        copy: CurrentCopy::Initial,
-        activity: VolumeActivity::default(),
-    }
+    let annotations = Annotations::of(Kind::Volume, name.to_owned(), labels);
+    Volume { declared, ..blank_volume(id, annotations, stack) }
 }
 
 /// A request that can start.
@@ -298,65 +291,43 @@ pub(super) fn check<'v>(
     request: &OperationRequest,
     now: ClusterTime,
 ) -> Result<Checked<'v>, OperationFault> {
-    use OperationKind::{
-        Backup, Check, Cleanup, Convert, Expire, Failover, Import, Move, Restore, RestoreAs,
-        Standby,
-    };
+    use OperationKind::{Backup, Convert, Failover, Import, Move, Restore, RestoreAs, Standby};
     let name = volume.name();
     let kind = request.kind;
     if volume.scope == VolumeScope::PerNode {
         return Err(OperationFault::PerNode { volume: name.to_owned() });
     }
-    let has_repository = view.cluster().is_some_and(|it| it.spec.backup.is_some());
-    let reads_backup = matches!(kind, Restore | RestoreAs) && !request.has_local_source();
-    if (reads_backup || kind.writes_repository()) && !has_repository {
-        return Err(CopyFault::NoRepository.into());
-    }
-    if let Some(refusal) = repository_refusal(view).filter(|_| kind.writes_repository()) {
-        return Err(refusal.into());
-    }
+    check_repository(view, request)?;
     let mut group = VolumeGroup::of(view, volume);
     let mut warnings = Vec::new();
     if kind == Move && request.node.is_some() {
         // A restore or an adoption on another node can split a group, and a move joins it again.
         group.volumes.retain(|it| it.id == volume.id || it.node != request.node);
     }
-    let node = match kind {
-        Move | Standby => target(view, volume, &group, request)?,
-        Backup => match group.volumes.iter().find_map(|it| backup_hook::stop_fault(view, it)) {
-            Some(fault) => return Err(fault),
-            None => source(view, &group)?.id,
-        },
-        Convert => source(view, &group)?.id,
-        OperationKind::Snapshot => pooled_source(view, &group)?,
-        Failover => standby_node(view, volume, now, &mut warnings)?,
-        Check | Cleanup | Expire | Restore | RestoreAs | Import => {
-            let node = request.node.or_else(|| request.source.as_ref()?.node);
-            let node = node.or_else(|| view.volume_node(volume));
-            let node = node.ok_or_else(|| OperationFault::NoNode { volume: name.to_owned() })?;
-            let has_choice = !matches!(kind, Check | Cleanup) && !request.has_local_source();
-            let hint = if has_choice { "choose another one with --node" } else { "" };
-            ready(view, node).ok_or_else(|| not_ready(view, node, hint))?.id
-        }
-    };
+    let node = choose_node(view, volume, &group, request, now, &mut warnings)?;
     if kind == RestoreAs {
         check_free_name(view, &request.new_volume, None)?;
     }
-    let takes_part = |it: &&Volume| match kind {
+    let takes_part = |member: &&Volume| match kind {
         Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
-        Convert => group.to_convert(view).iter().any(|other| other.id == it.id),
-        // A backup of one folder cannot replace its volume.
-        Restore if request.with_group && (!reads_backup || it.policy().path.is_none()) => true,
-        _ => it.id == volume.id,
+        Convert => group.to_convert(view).iter().any(|other| other.id == member.id),
+        Restore if request.with_group => {
+            // A backup of one folder cannot replace its volume.
+            let is_partial = !request.has_local_source() && member.policy().path.is_some();
+            member.id == volume.id || !is_partial
+        }
+        _ => member.id == volume.id,
     };
     let (volumes, others): (Vec<_>, Vec<_>) = group.volumes.iter().copied().partition(takes_part);
+    // These give up the current copy, to which a task on a lost node may still write.
     if matches!(kind, Restore | Import | Failover) {
         warnings.extend(check_old_writers(view, &volumes, request)?);
-        if volume.node != Some(node) && kind != Restore {
-            warnings.extend(check_target(view, &group, node).err().map(|it| it.with_advice()));
-        }
     }
-    if kind == Import || kind == Restore && request.with_group {
+    // The services must follow the data to another node. A restore checks that itself.
+    if matches!(kind, Import | Failover) && volume.node != Some(node) {
+        warnings.extend(check_target(view, &group, node).err().map(|fault| fault.with_advice()));
+    }
+    if kind == Import || (kind == Restore && request.with_group) {
         warnings.extend(others.iter().map(|other| {
             format!(
                 "volume {} shares services with {name}, and keeps its current data",
@@ -365,6 +336,57 @@ pub(super) fn check<'v>(
         }));
     }
     Ok(Checked { volumes, node, warnings })
+}
+
+/// Checks that the cluster has a backup repository if the request needs one, and may write to it.
+fn check_repository(view: &Snapshot, request: &OperationRequest) -> Result<(), OperationFault> {
+    let is_restore = matches!(request.kind, OperationKind::Restore | OperationKind::RestoreAs);
+    let reads = is_restore && !request.has_local_source();
+    let writes = request.kind.writes_repository();
+    let has_repository = view.cluster().is_some_and(|cluster| cluster.spec.backup.is_some());
+    if (reads || writes) && !has_repository {
+        return Err(CopyFault::NoRepository.into());
+    }
+    if writes && let Some(refusal) = repository_refusal(view) {
+        return Err(refusal.into());
+    }
+    Ok(())
+}
+
+/// The node for [`Operation::node`].
+fn choose_node(
+    view: &Snapshot,
+    volume: &Volume,
+    group: &VolumeGroup<'_>,
+    request: &OperationRequest,
+    now: ClusterTime,
+    warnings: &mut Vec<String>,
+) -> Result<NodeId, OperationFault> {
+    use OperationKind::{
+        Backup, Check, Cleanup, Convert, Expire, Failover, Import, Move, Restore, RestoreAs,
+        Standby,
+    };
+    match request.kind {
+        Move | Standby => target(view, volume, group, request),
+        Backup => match group.volumes.iter().find_map(|it| backup_hook::stop_fault(view, it)) {
+            Some(fault) => Err(fault),
+            None => Ok(source(view, group)?.id),
+        },
+        Convert => Ok(source(view, group)?.id),
+        OperationKind::Snapshot => pooled_source(view, group),
+        Failover => standby_node(view, volume, now, warnings),
+        Check | Cleanup | Expire | Restore | RestoreAs | Import => {
+            let node = request
+                .node
+                .or_else(|| request.source.as_ref()?.node)
+                .or_else(|| view.volume_node(volume))
+                .ok_or_else(|| OperationFault::NoNode { volume: volume.name().to_owned() })?;
+            let has_choice =
+                !matches!(request.kind, Check | Cleanup) && !request.has_local_source();
+            let hint = if has_choice { "choose another one with --node" } else { "" };
+            Ok(ready(view, node).ok_or_else(|| not_ready(view, node, hint))?.id)
+        }
+    }
 }
 
 /// A volume that returns from its history may have left old copies with its name on other nodes. They stay.
@@ -467,14 +489,17 @@ fn check_old_writers(
             _ => {}
         }
     }
-    let mut tasks = tasks_of(view, volumes.iter().copied()).into_iter();
-    match tasks.find(|task| {
-        is_unreachable(view, task) && (request.force || task.enforced_lease().is_none())
-    }) {
-        Some(task) if request.force => {
-            Ok(Some(format!("task {} may still write to the old copy", task.name())))
+    for task in tasks_of(view, volumes.iter().copied()) {
+        if !is_unreachable(view, task) {
+            continue;
         }
-        Some(task) => Err(needs_force(view, task)),
-        None => Ok(None),
+        if request.force {
+            return Ok(Some(format!("task {} may still write to the old copy", task.name())));
+        }
+        // With a lease, the operation would wait until that has expired.
+        if task.enforced_lease().is_none() {
+            return Err(needs_force(view, task));
+        }
     }
+    Ok(None)
 }

@@ -17,7 +17,7 @@ use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 
 use super::budget::has_turn;
 use super::running::{Step, VolumeDecision, ended};
-use super::start::{OperationRequest, check};
+use super::start::{Checked, OperationRequest, check};
 use super::{conversion, retry, whole_stack};
 use crate::facts::stack::newest;
 use crate::plan::builder::PlanBuilder;
@@ -90,10 +90,12 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
-    let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
+    if !matches!(volume.copy, CurrentCopy::Recorded { .. }) {
+        return Step::Wait(None);
+    }
     let due = due_times(builder, volume)
         .into_iter()
-        .filter(|(kind, _)| is_recorded && !is_busy(volume, *kind) && may_start(view, *kind));
+        .filter(|(kind, _)| !is_busy(volume, *kind) && may_start(view, *kind));
     let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
     let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
     if due.is_empty() || !is_readable(view, volume) {
@@ -125,6 +127,7 @@ fn start(
     let now = builder.now;
     let is_of_group =
         matches!(kind, OperationKind::Backup | OperationKind::Standby | OperationKind::Convert);
+    // A volume of the group has just switched to a new copy, which its node has yet to adopt.
     if is_of_group && group.volumes.iter().any(|other| awaits_adoption(view, other)) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
@@ -133,9 +136,10 @@ fn start(
     }
     let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
     let mut decision = VolumeDecision::default();
-    if let Some(moved) =
-        volume.activity.moved_from.first().filter(|_| kind == OperationKind::Cleanup)
+    if kind == OperationKind::Cleanup
+        && let Some(moved) = volume.activity.moved_from.first()
     {
+        // The old copy is already gone, so only its record is left to remove.
         if !exists(view, volume, moved) {
             let mut activity = volume.activity.clone();
             activity.moved_from.remove(0);
@@ -146,21 +150,17 @@ fn start(
         request.copy = moved.copy.to_string();
     }
     match check(view, volume, &request, now) {
-        Ok(checked) if checked.volumes.iter().any(|it| is_busy(it, kind)) => {
-            return Step::Wait(Some(now.after(BUSY_RETRY)));
-        }
-        Ok(checked) if kind == OperationKind::Backup => {
-            let point = whole_stack::scheduled(view, volume, &checked, &request, now);
-            for (volume, operation) in point.operations(view, &request, now) {
+        Ok(checked) => {
+            // Another volume of the group has an operation that excludes this one.
+            if checked.volumes.iter().any(|member| is_busy(member, kind)) {
+                return Step::Wait(Some(now.after(BUSY_RETRY)));
+            }
+            for (member, operation) in operations(view, volume, &checked, &request, now) {
                 let operation = Operation { is_scheduled: true, ..operation };
-                decision.set(volume, volume.activity.with(operation));
+                decision.set(member, member.activity.with(operation));
             }
         }
-        Ok(checked) => checked.volumes.into_iter().for_each(|volume| {
-            let operation = request.operation(volume, checked.node, now);
-            let operation = Operation { is_scheduled: true, ..operation };
-            decision.set(volume, volume.activity.with(operation));
-        }),
+        // Nobody waits for a refusal, so it is recorded as a failed attempt.
         Err(fault) => {
             let outcome = OperationOutcome {
                 id: request.id,
@@ -184,12 +184,33 @@ fn start(
     }
 }
 
+/// Each volume with its part of the operation that is due for `volume`.
+fn operations<'v>(
+    view: &'v Snapshot,
+    volume: &Volume,
+    checked: &Checked<'v>,
+    request: &OperationRequest,
+    now: ClusterTime,
+) -> Vec<(&'v Volume, Operation)> {
+    // A backup takes along the stack's other groups with the same schedule.
+    if request.kind == OperationKind::Backup {
+        let point = whole_stack::scheduled(view, volume, checked, request, now);
+        return point.operations(view, request, now);
+    }
+    checked
+        .volumes
+        .iter()
+        .map(|&member| (member, request.operation(member, checked.node, now)))
+        .collect()
+}
+
 /// When the next backup or standby round of an idle volume is due.
 fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime> {
-    let is_idle = volume.operation().is_none() && is_readable(builder.view, volume);
-    let due = due_times(builder, volume)
-        .into_iter()
-        .filter(|(kind, _)| is_idle && may_start(builder.view, *kind));
+    if volume.operation().is_some() || !is_readable(builder.view, volume) {
+        return None;
+    }
+    let due =
+        due_times(builder, volume).into_iter().filter(|(kind, _)| may_start(builder.view, *kind));
     let times = due.filter_map(|(kind, at)| match kind {
         // The time of a late backup is always `now`, so standby rounds would overtake it forever.
         OperationKind::Backup if at <= builder.now => Some(ClusterTime::default()),
@@ -236,36 +257,59 @@ fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
 /// When each operation is due next.
 fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, ClusterTime)> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
-    let activity = &volume.activity;
     let policy = policy(volume);
-    let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
-    let fault = failure(volume, Backup).and_then(|it| it.fault.as_ref());
-    let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
-        (at, Some(_)) if matches!(fault, Some(OperationFault::StackBackupFailed { .. })) => at,
-        // An earlier attempt would only freeze the tasks again, and at a time that the user hasn't chosen.
-        (Some(at), Some(schedule)) if fault.is_some_and(exceeds_pause_limit) => {
-            schedule.next(at.wall(builder.clock_ahead)).map(|next| builder.cluster_time(next))
-        }
-        (Some(at), Some(schedule)) => {
-            let next = schedule.next(at.wall(builder.clock_ahead));
-            let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
-            next.map(|next| builder.cluster_time(next).min(at.after(delay)))
-        }
-        _ => backup_due_at(volume, ClockReading { now: builder.now, ahead: builder.clock_ahead })
-            .map(|at| builder.cluster_time(at)),
+    let all = [
+        (Backup, next_backup_at(builder, volume, &policy)),
+        (Check, check_due_at(volume)),
+        (Cleanup, cleanup_due_at(volume)),
+        (Standby, policy.standby.and_then(|interval| round_due_at(builder, volume, interval))),
+    ];
+    all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
+}
+
+/// When the next backup is due: by the schedule, or as the retry of a failed one.
+fn next_backup_at(
+    builder: &PlanBuilder<'_>,
+    volume: &Volume,
+    policy: &VolumePolicy,
+) -> Option<ClusterTime> {
+    let schedule = policy.schedule.as_ref()?.times()?;
+    let Some(failed) = failure(volume, OperationKind::Backup) else {
+        let clock = ClockReading { now: builder.now, ahead: builder.clock_ahead };
+        return backup_due_at(volume, clock).map(|at| builder.cluster_time(at));
     };
-    let check = activity.last_backup.as_ref().map(|_| match activity.outcome(Check) {
+    // The backup of the whole stack has failed, so the group tries again alone.
+    if matches!(failed.fault, Some(OperationFault::StackBackupFailed { .. })) {
+        return Some(failed.ended_at);
+    }
+    let next = builder.cluster_time(schedule.next(failed.ended_at.wall(builder.clock_ahead))?);
+    // An earlier attempt would only freeze the tasks again, and at a time that the user hasn't chosen.
+    if failed.fault.as_ref().is_some_and(exceeds_pause_limit) {
+        return Some(next);
+    }
+    let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
+    Some(next.min(failed.ended_at.after(delay)))
+}
+
+/// When the volume's repository is checked next; `None` before its first backup.
+fn check_due_at(volume: &Volume) -> Option<ClusterTime> {
+    volume.activity.last_backup.as_ref()?;
+    Some(match volume.activity.outcome(OperationKind::Check) {
         Some(last) if last.fault.is_none() => last.ended_at.after(WEEK),
         Some(last) => last.ended_at.after(24 * HOUR),
         None => volume.meta.created_at.after(WEEK),
-    });
-    let retention =
-        if activity.moved_from.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
-    let cleanup = activity.moved_from.first().map(|it| it.moved_at.after(retention));
-    let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
-    let standby = policy.standby.and_then(|it| round_due_at(builder, volume, it));
-    let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
-    all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
+    })
+}
+
+/// When the oldest copy that a move has left behind is removed.
+fn cleanup_due_at(volume: &Volume) -> Option<ClusterTime> {
+    let sources = &volume.activity.moved_from;
+    let retention = if sources.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
+    let expires_at = sources.first()?.moved_at.after(retention);
+    match failure(volume, OperationKind::Cleanup) {
+        Some(failed) => Some(expires_at.max(failed.ended_at.after(HOUR))),
+        None => Some(expires_at),
+    }
 }
 
 const fn exceeds_pause_limit(fault: &OperationFault) -> bool {
@@ -367,9 +411,9 @@ impl VolumeStatus {
             && volume
                 .operations()
                 .any(|it| it.kind == Backup && clock.now.since(it.started_at) < HOUR);
-        let overdue = overdue_by(volume, clock)
-            .filter(|_| !self.is_backup_suspended && !catches_up)
-            .map(|late| ProtectionFault::BackupOverdue { volume: name(), late });
+        let late =
+            if self.is_backup_suspended || catches_up { None } else { overdue_by(volume, clock) };
+        let overdue = late.map(|late| ProtectionFault::BackupOverdue { volume: name(), late });
         failed.into_iter().flatten().chain(warned).chain(overdue).collect()
     }
 
@@ -384,10 +428,11 @@ impl VolumeStatus {
         {
             return vec![failed];
         }
-        let has_rounds = self.is_used() && self.missing_second_node.is_none();
-        let Some(interval) = policy(volume).standby.filter(|_| has_rounds) else {
+        // Such a volume gets no rounds, so none can be late.
+        if !self.is_used() || self.missing_second_node.is_some() {
             return Vec::new();
-        };
+        }
+        let Some(interval) = policy(volume).standby else { return Vec::new() };
         let incomplete = self
             .standby_problem
             .clone()

@@ -32,43 +32,19 @@ pub(super) fn start(
     if !request.volume.is_empty() {
         return Err("a restore point covers a stack, not one volume".to_owned());
     }
-    if stack.is_empty() || !is_backup && request.kind != OperationKind::Snapshot {
+    let covers_stack = matches!(request.kind, Backup | OperationKind::Snapshot);
+    if stack.is_empty() || !covers_stack {
         return Err("name a volume, or a stack for a backup or a restore point".to_owned());
     }
-    let mut point = Point::default();
-    let mut decision = VolumeDecision::default();
-    let mut omitted = Vec::new();
-    for volume in volumes_of(view, stack) {
-        if point.has(volume) || !is_backup && volume.history().is_none() {
-            continue;
-        }
-        match omission(view, stack, volume) {
-            Some(why) => omitted.push((volume, why)),
-            None => point.add(&check(view, volume, request, now).map_err(|it| it.with_advice())?),
-        }
-    }
-    for (volume, why) in omitted.into_iter().filter(|(it, _)| !point.has(it)) {
-        decision.warnings.push(format!("volume {} is not saved: {why}", volume.name()));
-    }
-    if is_backup {
-        for data in untracked_in(view, stack) {
-            decision.warnings.push(format!("{data} is not saved: {WHY_UNTRACKED}"));
-        }
-        decision.warnings.extend(Ephemeral::in_stack(view, stack).iter().map(Ephemeral::not_saved));
-    }
+    let (point, warnings) = choose_volumes(view, request, now)?;
     let volumes = point.volumes();
     if volumes.is_empty() {
-        return Err(if !decision.warnings.is_empty() {
-            decision.warnings.join("; ")
-        } else if is_backup {
-            format!("stack {stack} has no volumes: `swarm volume ls` lists the volumes")
-        } else {
-            no_history(view, stack)
-        });
+        return Err(nothing_to_save(view, request, &warnings));
     }
     if !is_backup && volumes.iter().any(|it| it.activity.snapshot.is_some()) {
         return Err(format!("stack {stack} is taking another restore point: try again shortly"));
     }
+    let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
     for (volume, operation) in point.operations(view, request, now) {
         let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
@@ -77,6 +53,56 @@ pub(super) fn start(
     changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
     budget::admit(view, request, &volumes, &mut decision, now)?;
     Ok(decision)
+}
+
+/// The volumes that a user's request saves, and a warning for all data that it leaves out.
+fn choose_volumes<'v>(
+    view: &'v Snapshot,
+    request: &OperationRequest,
+    now: ClusterTime,
+) -> Result<(Point<'v>, Vec<String>), String> {
+    let stack = request.stack.as_str();
+    let is_backup = request.kind == Backup;
+    let mut point = Point::default();
+    let mut omitted = Vec::new();
+    for volume in volumes_of(view, stack) {
+        // It came along with another volume of its group.
+        if point.has(volume) {
+            continue;
+        }
+        // A restore point covers only the groups with history.
+        if !is_backup && volume.history().is_none() {
+            continue;
+        }
+        match omission(view, stack, volume) {
+            Some(why) => omitted.push((volume, why)),
+            None => point.add(&check(view, volume, request, now).map_err(|it| it.with_advice())?),
+        }
+    }
+    let mut warnings = Vec::new();
+    // A later group may have brought an omitted volume along.
+    for (volume, why) in omitted.into_iter().filter(|(volume, _)| !point.has(volume)) {
+        warnings.push(format!("volume {} is not saved: {why}", volume.name()));
+    }
+    if is_backup {
+        for data in untracked_in(view, stack) {
+            warnings.push(format!("{data} is not saved: {WHY_UNTRACKED}"));
+        }
+        warnings.extend(Ephemeral::in_stack(view, stack).iter().map(Ephemeral::not_saved));
+    }
+    Ok((point, warnings))
+}
+
+/// The refusal of a request that covers no volume. The `warnings` name the data that it left out.
+fn nothing_to_save(view: &Snapshot, request: &OperationRequest, warnings: &[String]) -> String {
+    let stack = &request.stack;
+    if !warnings.is_empty() {
+        return warnings.join("; ");
+    }
+    if request.kind == Backup {
+        return format!("stack {stack} has no volumes: `swarm volume ls` lists the volumes");
+    }
+    no_history(view, stack)
 }
 
 /// The refusal of a restore point. A label wouldn't help a volume outside the stack.
