@@ -59,7 +59,8 @@ impl Ephemeral {
             if paths.is_empty() {
                 continue;
             }
-            let kept = mounter.planned_in(view, u64::from(!mounter.is_global));
+            let first_slot = if mounter.is_global { 0 } else { 1 };
+            let kept = mounter.planned_in(view, first_slot);
             paths.retain(|path| kept.iter().all(|it| it.target != *path));
             let name = &service.spec.annotations.name;
             all.extend(paths.into_iter().map(|it| Self { service: name.clone(), path: it.into() }));

@@ -24,21 +24,30 @@ fn hosts<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Service> {
 /// Why the volume gets no backup now; `None` unless its command needs a stopped service.
 pub(crate) fn stop_fault(view: &Snapshot, volume: &Volume) -> Option<OperationFault> {
     let hosts = hosts(view, volume);
-    let host = hosts.first().filter(|_| hosts.iter().all(|it| it.is_stopped()))?;
+    if !hosts.iter().all(|host| host.is_stopped()) {
+        return None;
+    }
+    let host = hosts.first()?;
     let stack = host.spec.annotations.stack().to_owned();
     Some(OperationFault::HookStopped { volume: volume.name().to_owned(), stack })
 }
 
 /// True from the stop until a task serves again, or has failed to.
 pub(super) fn is_suspended(view: &Snapshot, volume: &Volume) -> bool {
-    let is_returning = |service: &Service| {
-        let tasks = || view.tasks_of_service(&service.id);
-        let mut new = tasks().filter(|it| it.meta.created_at >= service.started_at);
-        service.started_at != ClusterTime::default()
-            && !service.is_turned_off()
-            && service.job.is_none()
-            && new.all(|it| it.verdict.is_pending())
-            && !tasks().any(|it| serves(view, it))
-    };
-    stop_fault(view, volume).is_some() || hosts(view, volume).into_iter().any(is_returning)
+    stop_fault(view, volume).is_some()
+        || hosts(view, volume).into_iter().any(|host| is_returning(view, host))
+}
+
+/// Whether the service was started after a stop, and has neither served nor failed since.
+fn is_returning(view: &Snapshot, service: &Service) -> bool {
+    if service.started_at == ClusterTime::default() {
+        return false;
+    }
+    // No task of such a service is going to serve.
+    if service.is_turned_off() || service.job.is_some() {
+        return false;
+    }
+    let tasks = || view.tasks_of_service(&service.id);
+    let mut new = tasks().filter(|task| task.meta.created_at >= service.started_at);
+    new.all(|task| task.verdict.is_pending()) && !tasks().any(|task| serves(view, task))
 }

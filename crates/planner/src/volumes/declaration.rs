@@ -59,38 +59,51 @@ impl Declarer<'_> {
         old: Option<&ServiceSpec>,
         new: &ServiceSpec,
     ) -> Vec<Declaration<'v>> {
-        let mut declarations = Vec::new();
         if !Mounter::of_spec(id, new).may_have_volumes(view) {
-            return declarations;
+            return Vec::new();
         }
+        view.volumes().filter_map(|volume| self.declaration(view, volume, id, old, new)).collect()
+    }
+
+    /// What the `new` spec declares about one volume; `None` if that changes nothing.
+    fn declaration<'v>(
+        self,
+        view: &Snapshot,
+        volume: &'v Volume,
+        id: ServiceId,
+        old: Option<&ServiceSpec>,
+        new: &ServiceSpec,
+    ) -> Option<Declaration<'v>> {
         let own_stack = new.annotations.stack();
-        for volume in view.volumes() {
-            let mounts = mounts_of(volume, id, new);
-            let is_claimed = mounts.iter().any(|mount| claims(mount, own_stack))
-                || is_automatic(volume, view, id, new);
-            if mounts.is_empty() && !is_claimed {
-                continue;
-            }
-            let is_adopted = is_claimed && self.may_adopt(view, volume, own_stack);
-            let stack = if is_adopted { own_stack } else { volume.stack.as_str() };
-            // A stack that has lost the volume must not remove the new owner's labels, as when its files
-            // begin to call the volume external.
-            if !is_adopted && has_left(volume, own_stack) {
-                continue;
-            }
-            let labels = match self.files {
-                _ if mounts.is_empty() => volume.declared.clone(),
-                Some(files) if files.name == stack => of_files(view, volume, files),
-                _ => {
-                    let earlier = old.map(|old| mounts_of(volume, id, old)).unwrap_or_default();
-                    of_one_service(volume, &earlier, &mounts)
-                }
-            };
-            if is_adopted || labels != volume.declared {
-                declarations.push(Declaration { volume, stack: stack.to_owned(), labels });
-            }
+        let mounts = mounts_of(volume, id, new);
+        let is_claimed = mounts.iter().any(|mount| claims(mount, own_stack))
+            || is_automatic(volume, view, id, new);
+        // The service has nothing to do with this volume.
+        if mounts.is_empty() && !is_claimed {
+            return None;
         }
-        declarations
+        let is_adopted = is_claimed && self.may_adopt(view, volume, own_stack);
+        // A stack that has lost the volume must not remove the new owner's labels, as when its files
+        // begin to call the volume external.
+        if !is_adopted && has_left(volume, own_stack) {
+            return None;
+        }
+        let stack = if is_adopted { own_stack } else { volume.stack.as_str() };
+        let labels = if mounts.is_empty() {
+            // The spec has no mount that could label this automatic volume.
+            volume.declared.clone()
+        } else if let Some(files) = self.files
+            && files.name == stack
+        {
+            of_files(view, volume, files)
+        } else {
+            let earlier = old.map(|old| mounts_of(volume, id, old)).unwrap_or_default();
+            of_one_service(volume, &earlier, &mounts)
+        };
+        if !is_adopted && labels == volume.declared {
+            return None;
+        }
+        Some(Declaration { volume, stack: stack.to_owned(), labels })
     }
 
     fn may_adopt(self, view: &Snapshot, volume: &Volume, stack: &str) -> bool {

@@ -58,8 +58,10 @@ pub(crate) fn expected_loss(
     volume: &Volume,
     now: ClusterTime,
 ) -> Option<Duration> {
-    let allowed =
-        fails_over_by_itself(view, volume, now).then(|| assess(view, volume, now))?.ok()?;
+    if !fails_over_by_itself(view, volume, now) {
+        return None;
+    }
+    let allowed = assess(view, volume, now).ok()?;
     Some(allowed.lease_ends_at.since(allowed.standby.taken_at))
 }
 
@@ -82,12 +84,15 @@ pub(crate) fn awaited_tasks(
     for volume in view.volumes().filter(|it| it.policy().auto_failover.is_some()) {
         let target = if is_pending(view, volume, now) {
             volume.activity.standby.as_ref().map(|it| it.node)
+        } else if has_just_switched(volume, now) {
+            volume.node
         } else {
-            volume.node.filter(|_| has_just_switched(volume, now))
+            None
         };
         let Some(node) = target else { continue };
         for (service, count) in VolumeGroup::of(view, volume).services {
-            if let missing @ 1.. = count.saturating_sub(placed_tasks(view, service, node)) {
+            let missing = count.saturating_sub(placed_tasks(view, service, node));
+            if missing > 0 {
                 all.insert(service.id, (node, missing));
             }
         }
@@ -106,18 +111,18 @@ pub(super) fn placed_tasks(view: &Snapshot, service: &Service, node: NodeId) -> 
 
 /// Why a volume with the label does not fail over.
 pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Option<FailoverFault> {
-    match assess(view, volume, now) {
-        Ok(_)
-            if volume
-                .operation()
-                .is_some_and(|it| is_automatic(it) && now.since(it.started_at) > MAX_DURATION) =>
-        {
-            Some(FailoverFault::Stuck)
-        }
-        Ok(allowed) => failed_attempt(volume, allowed.source)
-            .map(|(_, fault)| FailoverFault::AttemptFailed { cause: Box::new(fault.clone()) }),
-        Err(why) => Some(why),
+    let allowed = match assess(view, volume, now) {
+        Ok(allowed) => allowed,
+        Err(why) => return Some(why),
+    };
+    if let Some(operation) = volume.operation()
+        && is_automatic(operation)
+        && now.since(operation.started_at) > MAX_DURATION
+    {
+        return Some(FailoverFault::Stuck);
     }
+    let (_, fault) = failed_attempt(volume, allowed.source)?;
+    Some(FailoverFault::AttemptFailed { cause: Box::new(fault.clone()) })
 }
 
 /// A node that is not down counts as lost at `now`.
@@ -146,7 +151,9 @@ pub(super) fn assess<'v>(
     }
     let max_loss = accepted_loss(view, &group, source)?;
     let standby = volume.activity.standby.as_ref().ok_or(FailoverFault::NoStandbyYet)?;
-    standby_problem(view, volume).map_or(Ok(()), Err)?;
+    if let Some(problem) = standby_problem(view, volume) {
+        return Err(problem);
+    }
     check_target(view, &group, standby.node)?;
     let down_at = source.status.down_at.unwrap_or_else(|| now.after(detection_time(view)));
     let lease_ends_at = down_at.after(longest_lease(view, &group, source)?).after(FENCE_MARGIN);
@@ -174,16 +181,18 @@ fn accepted_loss(
     group: &VolumeGroup<'_>,
     source: &Node,
 ) -> Result<Duration, FailoverFault> {
-    group.volumes.iter().try_fold(Duration::MAX, |least, volume| {
+    let mut least = Duration::MAX;
+    for volume in &group.volumes {
         let name = volume.name();
-        match automatic::accepted_loss(view, volume) {
-            _ if volume.node != Some(source.id) => {
-                Err(FailoverFault::MemberElsewhere { volume: name.to_owned() })
-            }
-            Some(loss) => Ok(least.min(loss)),
-            None => Err(FailoverFault::MemberUnlabeled { volume: name.to_owned() }),
+        if volume.node != Some(source.id) {
+            return Err(FailoverFault::MemberElsewhere { volume: name.to_owned() });
         }
-    })
+        let Some(loss) = automatic::accepted_loss(view, volume) else {
+            return Err(FailoverFault::MemberUnlabeled { volume: name.to_owned() });
+        };
+        least = least.min(loss);
+    }
+    Ok(least)
 }
 
 /// Fails if a writer has no lease.
@@ -221,8 +230,11 @@ fn failed_attempt<'v>(
 ) -> Option<(ClusterTime, &'v OperationFault)> {
     let outcome = volume.activity.outcome(Failover)?;
     let down_at = source.status.down_at?;
-    let fault = outcome.fault.as_ref().filter(|_| outcome.ended_at >= down_at)?;
-    Some((outcome.ended_at, fault))
+    // That failover belongs to an earlier outage.
+    if outcome.ended_at < down_at {
+        return None;
+    }
+    Some((outcome.ended_at, outcome.fault.as_ref()?))
 }
 
 fn heartbeat_period(view: &Snapshot) -> Duration {

@@ -267,11 +267,21 @@ pub(super) fn group_rule(
 pub(crate) fn is_left_behind(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let spec = &service.spec;
     let name = &service.spec.annotations.name;
-    view.folder_ties(spec.annotations.stack()).iter().any(|it| it.service == *name)
-        && task.spec().force_update == spec.task.force_update
-        && use_of(view, &task.template)
-            .and_then(|it| Home::of(view, &it))
-            .is_some_and(|home| !home.is_excluded && task.node.is_some_and(|it| !home.is(it)))
+    if !view.folder_ties(spec.annotations.stack()).iter().any(|tie| tie.service == *name) {
+        return false;
+    }
+    // A forced update replaces the task anyway.
+    if task.spec().force_update != spec.task.force_update {
+        return false;
+    }
+    let Some(home) = use_of(view, &task.template).and_then(|user| Home::of(view, &user)) else {
+        return false;
+    };
+    // A replacement couldn't run on the new node.
+    if home.is_excluded {
+        return false;
+    }
+    task.node.is_some_and(|node| !home.is(node))
 }
 
 /// Reviews a changed spec, and returns warnings. A fault that the old spec also has is only a warning.
@@ -280,33 +290,46 @@ pub(crate) fn review(
     old: Option<&ServiceSpec>,
     new: &Service,
 ) -> Result<Vec<String>, String> {
-    let fault = |spec: &ServiceSpec| {
-        let user = FolderUse::of_spec(spec)?;
-        let home = Home::of(view, &user)?;
-        let is_apart = |tie: &&FolderTie| {
-            view.tied_node(tie).is_some_and(|it| !home.is(it.id))
-                && is_allowed(view, &user, tie)
-                && user.shared(&tie.folders).is_some_and(|it| it.is_writable)
-        };
-        let apart = shared_ties(view, &user).find(is_apart).map(|tie| {
-            let other = &tie.service;
-            let host = &tie.hostname;
-            format!(
-                "{home}, but it shares a folder with service {other} on {host}: {}",
-                home.way_out()
-            )
-        });
-        let excluded = home.fault(view).filter(|_| home.is_excluded);
-        // Both specs use one slot, or a scale-down would make an old fault look new.
-        let count = concurrency(&new.spec).unwrap_or(1).max(1);
-        let slot = *slot_numbers(view, new.id, &new.spec, count).first()?;
-        let found = excluded.or_else(|| home.split(view, &Mounter::of_spec(new.id, spec), slot));
-        found.as_ref().map(TaskFault::message).or(apart)
-    };
-    match fault(&new.spec) {
-        Some(found) if old.and_then(fault).as_ref() != Some(&found) => Err(found),
-        found => Ok(found.into_iter().chain(separate_folder(view, new)).collect()),
+    let fault = spec_fault(view, new, &new.spec);
+    if let Some(fault) = &fault {
+        let known = old.and_then(|old| spec_fault(view, new, old));
+        if known.as_ref() != Some(fault) {
+            return Err(fault.clone());
+        }
     }
+    Ok(fault.into_iter().chain(separate_folder(view, new)).collect())
+}
+
+/// Why the service would be apart from some of its data with `spec`, which is its new or its old one.
+fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<String> {
+    let user = FolderUse::of_spec(spec)?;
+    let home = Home::of(view, &user)?;
+    // Both specs use one slot, or a scale-down would make an old fault look new.
+    let count = concurrency(&service.spec).unwrap_or(1).max(1);
+    let slot = *slot_numbers(view, service.id, &service.spec, count).first()?;
+    // Its constraints exclude the node with its folders.
+    if home.is_excluded
+        && let Some(fault) = home.fault(view)
+    {
+        return Some(fault.message());
+    }
+    // One of its volumes has data on another node.
+    if let Some(fault) = home.split(view, &Mounter::of_spec(service.id, spec), slot) {
+        return Some(fault.message());
+    }
+    // It writes to a folder that another service has on another node.
+    let is_apart = |tie: &&FolderTie| {
+        view.tied_node(tie).is_some_and(|node| !home.is(node.id))
+            && is_allowed(view, &user, tie)
+            && user.shared(&tie.folders).is_some_and(|folder| folder.is_writable)
+    };
+    let tie = shared_ties(view, &user).find(is_apart)?;
+    let other = &tie.service;
+    let host = &tie.hostname;
+    Some(format!(
+        "{home}, but it shares a folder with service {other} on {host}: {}",
+        home.way_out()
+    ))
 }
 
 /// A warning if constraints keep a service away from another one that has the same path.

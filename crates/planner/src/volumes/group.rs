@@ -77,6 +77,7 @@ pub(super) fn members<'v>(
     let mut visited = 0;
     loop {
         let Some(service) = found.pop() else {
+            // No service is left to visit, so the next volume brings in its users.
             let Some(volume) = volumes.get(visited) else { return (members, volumes) };
             visited += 1;
             found.extend(users_of(view, volume.name(), slot));

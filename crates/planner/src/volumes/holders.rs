@@ -25,15 +25,30 @@ use crate::plan::builder::{PlanBuilder, UnmetDependency};
 pub(crate) fn record(builder: &mut PlanBuilder<'_>, service: &Service) {
     let view = builder.view;
     let is_held_back = builder.held_back(service.id).is_some();
-    // A service that only waits in a release still replaces a task that crashes.
-    let may_get_task = !is_held_back
-        || builder.waits_in_release(service.id) && awaited_holder(view, service).is_none();
-    if !may_get_task {
-        return;
+    if is_held_back {
+        // A service that only waits in a release still replaces a task that crashes.
+        let may_get_task =
+            builder.waits_in_release(service.id) && awaited_holder(view, service).is_none();
+        if !may_get_task {
+            return;
+        }
     }
     let wanted = wanted(view, service);
-    let mut changes = Vec::new();
+    let mut changes = take_over(view, service, &wanted);
+    // An update that waits or pauses replaces tasks with their old spec.
+    let may_use_old_spec = is_held_back || service.is_updating() || service.is_paused();
+    if !may_use_old_spec {
+        changes.extend(release_unused(view, service, &wanted));
+    }
+    if !changes.is_empty() {
+        builder.decide(Reason::VolumeMounted, ObjectId::Service(service.id), Vec::new(), changes);
+    }
+}
+
+/// The changes that pass the `wanted` storage from its former holders to the service.
+fn take_over(view: &Snapshot, service: &Service, wanted: &[Storage]) -> Vec<Change> {
     let new = Vec::from_iter(wanted.iter().filter(|it| !service.holds.contains(it)).cloned());
+    let mut changes = Vec::new();
     for storage in &new {
         for former in former_holders(view, service, storage) {
             let lost = former.service.holds.iter().filter(|it| it.overlaps(storage)).cloned();
@@ -43,19 +58,20 @@ pub(crate) fn record(builder: &mut PlanBuilder<'_>, service: &Service) {
     if !new.is_empty() {
         changes.push(Change::HoldStorage(service.id, new));
     }
-    // An update that waits or pauses replaces tasks with their old spec.
-    if !is_held_back && !service.is_updating() && !service.is_paused() {
-        let is_left = |it: &&Storage| {
-            !wanted.contains(it) && !tasks_on(view, service, it).any(|it| may_write(view, it))
-        };
-        let left = Vec::from_iter(service.holds.iter().filter(is_left).cloned());
-        if !left.is_empty() {
-            changes.push(Change::ReleaseStorage(service.id, left));
-        }
+    changes
+}
+
+/// Releases the storage that is no longer `wanted`, once no task of the service writes there.
+fn release_unused(view: &Snapshot, service: &Service, wanted: &[Storage]) -> Option<Change> {
+    let is_unused = |storage: &&Storage| {
+        !wanted.contains(storage)
+            && !tasks_on(view, service, storage).any(|task| may_write(view, task))
+    };
+    let unused = Vec::from_iter(service.holds.iter().filter(is_unused).cloned());
+    if unused.is_empty() {
+        return None;
     }
-    if !changes.is_empty() {
-        builder.decide(Reason::VolumeMounted, ObjectId::Service(service.id), Vec::new(), changes);
-    }
+    Some(Change::ReleaseStorage(service.id, unused))
 }
 
 /// The former holder for which `service` must wait before it takes new storage.
@@ -131,21 +147,24 @@ fn former_holders<'v>(
 ) -> Vec<FormerHolder<'v>> {
     let mut found = Vec::new();
     for service in view.services().filter(|it| it.id != successor.id) {
-        // Services whose current specs both have the storage write side by side, as admission has allowed.
-        if service.holds.iter().any(|it| it.overlaps(storage))
-            && !wanted(view, service).iter().any(|it| it.overlaps(storage))
-        {
-            let mut tasks = Vec::from_iter(tasks_on(view, service, storage));
-            let is_known = !tasks.is_empty();
-            tasks.retain(|task| {
-                let all = storage_of_task(view, task);
-                all.iter().any(|old| is_in_the_way(view, task, old, successor, storage))
-            });
-            let is_elsewhere = is_known && tasks.is_empty();
-            if !is_elsewhere {
-                found.push(FormerHolder { service, tasks });
-            }
+        if !service.holds.iter().any(|held| held.overlaps(storage)) {
+            continue;
         }
+        // Services whose current specs both have the storage write side by side, as admission has allowed.
+        if wanted(view, service).iter().any(|own| own.overlaps(storage)) {
+            continue;
+        }
+        let mut tasks = Vec::from_iter(tasks_on(view, service, storage));
+        let has_tasks = !tasks.is_empty();
+        tasks.retain(|task| {
+            let all = storage_of_task(view, task);
+            all.iter().any(|old| is_in_the_way(view, task, old, successor, storage))
+        });
+        // Its tasks show that it had other data, such as the same path on another host.
+        if has_tasks && tasks.is_empty() {
+            continue;
+        }
+        found.push(FormerHolder { service, tasks });
     }
     found
 }
@@ -228,12 +247,13 @@ fn has_one_copy(view: &Snapshot, storage: &Storage) -> bool {
 
 /// Whether the task has the spec to which its service would roll back. Only that old spec can get new tasks.
 pub(crate) fn has_previous_spec(service: &Service, task: &Task) -> bool {
-    service.rollback_target().is_some_and(|previous| {
-        previous.spec_version == task.spec_version()
-            || task.template.is_rotated_in(&previous.spec)
-            || *previous.spec.task_spec() == task.template.spec
-                && previous.spec.endpoint == task.template.endpoint
-    })
+    let Some(previous) = service.rollback_target() else { return false };
+    if previous.spec_version == task.spec_version() || task.template.is_rotated_in(&previous.spec) {
+        return true;
+    }
+    // A task keeps its version through a change that doesn't replace it, such as scaling.
+    *previous.spec.task_spec() == task.template.spec
+        && previous.spec.endpoint == task.template.endpoint
 }
 
 fn has_paused_update(service: &Service) -> bool {

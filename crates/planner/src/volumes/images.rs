@@ -143,8 +143,8 @@ fn changed_volume<'v>(
 ) -> Option<&'v Volume> {
     let name = &earlier.annotations.name;
     let image = earlier.image();
-    let order = Some(service).filter(|it| it.spec.annotations.name == *name);
-    let order = order.map(|it| it.order_of(image)).unwrap_or_default();
+    let is_same_service = service.spec.annotations.name == *name;
+    let order = if is_same_service { service.order_of(image) } else { Default::default() };
     newer_tasks(view, service, earlier).into_iter().find_map(|(task, volume)| {
         let has_changed =
             volume.images.iter().any(|it| it.service == *name && it.refuses(image, order));
@@ -243,25 +243,26 @@ pub(crate) fn return_warning(
     service: &Service,
     earlier: &ServiceSpec,
 ) -> Option<String> {
-    let refused = refused_task(view, service).filter(|_| earlier.image() == service.spec.image());
+    let has_returned = earlier.image() == service.spec.image();
+    let refused = if has_returned { refused_task(view, service) } else { None };
     let started =
         newer_tasks(view, service, earlier).into_iter().find(|(it, _)| it.may_have_started());
     let volume = refused.map(|(_, volume, _)| volume).or(started.map(|(_, volume)| volume))?;
     let name = volume.name();
     let stack = &volume.stack;
-    let advice = match volume.activity.last_backup {
-        _ if !stack.is_empty() && period(view, volume).is_some() => {
-            let target = rollback_arguments(stack, revision_with_image(view, stack, earlier));
-            format!(
-                ": if the service cannot read that, `swarm stack rollback --data {target}` returns the data \
-                 too, and sets aside all later writes"
-            )
-        }
-        Some(_) => format!(
+    let advice = if !stack.is_empty() && period(view, volume).is_some() {
+        let target = rollback_arguments(stack, revision_with_image(view, stack, earlier));
+        format!(
+            ": if the service cannot read that, `swarm stack rollback --data {target}` returns the data \
+             too, and sets aside all later writes"
+        )
+    } else if volume.activity.last_backup.is_some() {
+        format!(
             ": if the service cannot read that, restore a backup with `swarm volume restore \
              --snapshot ID {name}`"
-        ),
-        None => String::new(),
+        )
+    } else {
+        String::new()
     };
     Some(format!(
         "service {} returns to an earlier image, but volume {name} keeps what the newer one \

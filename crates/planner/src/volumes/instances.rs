@@ -185,11 +185,13 @@ impl<'v> Instances<'v> {
     /// `per-node` volumes are usually caches.
     fn may_share_data_path(&self, service: &Service, write: &Write, rival: &Rival<'_>) -> bool {
         let view = self.view;
-        image_of(view, service).is_some_and(|it| has_data_path(it, &write.targets))
-            && match rival {
-                Rival::Replicas(_) => node_limit(&service.spec, 2).is_none(),
-                Rival::Service(other) | Rival::Twin(other) => may_share_node(view, service, other),
-            }
+        if !image_of(view, service).is_some_and(|image| has_data_path(image, &write.targets)) {
+            return false;
+        }
+        match rival {
+            Rival::Replicas(_) => node_limit(&service.spec, 2).is_none(),
+            Rival::Service(other) | Rival::Twin(other) => may_share_node(view, service, other),
+        }
     }
 
     /// Whether the data is a volume of which each node should have its own copy.
@@ -239,11 +241,11 @@ impl<'v> Instances<'v> {
             Data::Unmanaged(_) | Data::Path(_) => view.services_in(stack).collect(),
         };
         others.retain(|other| {
-            if other.id == service.id
-                || other.spec.annotations.stack() != stack
-                || runs_after(service, other)
-                || runs_after(other, service)
-            {
+            if other.id == service.id || other.spec.annotations.stack() != stack {
+                return false;
+            }
+            // One starts only after the other has completed, so they never write together.
+            if runs_after(service, other) || runs_after(other, service) {
                 return false;
             }
             // A new service's image may be unknown, while the node of the other one has reported it.
@@ -270,15 +272,20 @@ impl<'v> Instances<'v> {
     /// Whether `other` may write to the storage of `service` while both run. The job of
     /// `swarm run --like` has rules of its own.
     fn meets(&self, service: &Service, own: &[Storage], other: &Writer<'_>) -> bool {
+        if is_one_off(service) || is_one_off(other.service) {
+            return false;
+        }
         let is_same = |one: &Storage, theirs: &Storage| {
-            one.overlaps(theirs)
-                && (!one.is_on_host() && !theirs.is_on_host()
-                    || may_share_node(self.view, service, other.service))
+            if !one.overlaps(theirs) {
+                return false;
+            }
+            // A path of a host has the same files only on the same node.
+            let is_on_host = one.is_on_host() || theirs.is_on_host();
+            !is_on_host || may_share_node(self.view, service, other.service)
         };
-        !is_one_off(service)
-            && !is_one_off(other.service)
-            && own.iter().any(|one| other.storage.iter().any(|theirs| is_same(one, theirs)))
-            && !has_stopped_writing(self.view, other.service)
+        let shares_files =
+            own.iter().any(|one| other.storage.iter().any(|theirs| is_same(one, theirs)));
+        shares_files && !has_stopped_writing(self.view, other.service)
     }
 }
 

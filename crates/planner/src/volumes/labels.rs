@@ -45,7 +45,9 @@ pub fn update_labels(
     check_volume_labels(&labels)?;
     let mut warnings = check(Kind::Volume, &labels)?;
     let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
-    if let Some(key) = copy_option(set).filter(|_| was_created_with_options(view, name)) {
+    if let Some(key) = copy_option(set)
+        && was_created_with_options(view, name)
+    {
         return Err(not_owned(key, name));
     }
     check_scope(name, volume.scope, set)?;
@@ -88,7 +90,10 @@ fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(),
             "the labels swarm.fork.* cannot be changed: only --data-from sets them".to_owned()
         );
     }
-    match copy_option(&new.labels).filter(|_| view.fork_of(&volume.stack).is_some()) {
+    if view.fork_of(&volume.stack).is_none() {
+        return Ok(());
+    }
+    match copy_option(&new.labels) {
         Some(key) => Err(format!(
             "label {key} is not allowed in a fork: to keep its data, run `swarm volume export {}`",
             volume.name()
@@ -125,7 +130,10 @@ fn not_owned(key: &str, name: &str) -> String {
 
 /// Backups and standby copies need one current copy.
 pub(super) fn check_scope(name: &str, scope: VolumeScope, labels: &Labels) -> Result<(), String> {
-    match copy_option(labels).filter(|_| scope == VolumeScope::PerNode) {
+    if scope != VolumeScope::PerNode {
+        return Ok(());
+    }
+    match copy_option(labels) {
         Some(key) => Err(format!(
             "label {key} needs the scope single, but volume {name} has a copy on each node: remove \
              the label, or give the volume the label {SCOPE_LABEL}=single"

@@ -104,8 +104,10 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
     let host = hostname(node);
     let mark = node.volume(name).and_then(|it| it.mark);
     let is_current = volume.is_current_copy(id, name, mark);
+    if is_current && node.volume(name).is_some() {
+        return Ok(node);
+    }
     match &volume.copy {
-        _ if is_current && node.volume(name).is_some() => Ok(node),
         CurrentCopy::Initial | CurrentCopy::Empty => Ok(node),
         CurrentCopy::Adopted(source) if node.volume(source).is_some() => Ok(node),
         CurrentCopy::Recorded { .. } if node.volume(name).is_some() => {
@@ -213,10 +215,7 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
 pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> Remedy {
     let name = volume.name();
     let is_offered = |it: &&Node| Some(it.id) != except && it.unreported_since == 0;
-    let is_current = |node: &&Node| {
-        let mark = node.volume(name).and_then(|it| it.mark);
-        mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark))
-    };
+    let is_current = |node: &&Node| reports_current_copy(node, volume);
     let (current, others): (Vec<&Node>, Vec<&Node>) =
         view.nodes_reporting(name).filter(is_offered).partition(is_current);
     match (&current[..], &others[..], Recovery::of(view, volume)) {
@@ -239,6 +238,13 @@ pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>)
             "you give up its latest writes",
         ),
     }
+}
+
+/// Whether the node reports the volume's current copy. It need not be the volume's node: a removed host
+/// joins again under another id.
+pub(super) fn reports_current_copy(node: &Node, volume: &Volume) -> bool {
+    let Some(mark) = node.volume(volume.name()).and_then(|copy| copy.mark) else { return false };
+    volume.required_copy().is_some_and(|required| required.accepts(&mark))
 }
 
 /// The first host names, and how many more there are.

@@ -189,7 +189,10 @@ pub(crate) fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v 
 ///
 /// A message for the user if it belongs to a member.
 pub fn check_per_node(view: &Snapshot, volume: &Volume) -> Result<(), String> {
-    member_of(view, volume).map_or(Ok(()), |_| Err(needs_one_copy(volume.name())))
+    if member_of(view, volume).is_some() {
+        return Err(needs_one_copy(volume.name()));
+    }
+    Ok(())
 }
 
 pub(super) fn needs_one_copy(name: &str) -> String {
@@ -259,8 +262,7 @@ pub(crate) fn members_by_node<'v>(
     all
 }
 
-/// The names of the tracked volumes of a service. The tasks of a global service have slot 0.
-/// The names of the volumes that the slots of a spec will mount.
+/// The names of the volumes that the slots of a spec will mount. The tasks of a global service have slot 0.
 pub(crate) fn planned_volumes(
     view: &Snapshot,
     id: ServiceId,

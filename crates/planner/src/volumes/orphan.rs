@@ -7,6 +7,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::OrphanedWriter;
 use swarm_types::{ClusterTime, Node, Volume};
 
+use super::locate::reports_current_copy;
 use crate::facts::node_names::hostname;
 use crate::plan::fencing::FENCE_MARGIN;
 
@@ -16,12 +17,8 @@ pub(crate) fn orphaned_writer<'v>(
     view: &Snapshot,
     volume: &'v Volume,
 ) -> Option<&'v OrphanedWriter> {
-    let has_joined = |node: &Node| {
-        let mark = node.volume(volume.name()).and_then(|it| it.mark);
-        let is_current =
-            mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
-        is_current && node.status.state == NodeState::Ready
-    };
+    let has_joined =
+        |node: &Node| node.status.state == NodeState::Ready && reports_current_copy(node, volume);
     let writer = volume.activity.orphaned_writer.as_ref()?;
     (!view.nodes_reporting(volume.name()).any(has_joined)).then_some(writer)
 }

@@ -34,6 +34,9 @@ pub(crate) fn warning(view: &Snapshot, old: Option<&ServiceSpec>, new: &Service)
 }
 
 fn written_paths(spec: &ServiceSpec) -> Vec<String> {
-    let folders = HostFolder::all(&spec.task).filter(|_| concurrency(spec) != Some(0));
+    if concurrency(spec) == Some(0) {
+        return Vec::new();
+    }
+    let folders = HostFolder::all(&spec.task);
     folders.filter(|it| it.is_writable && !is_socket(&it.path)).map(|it| it.path).collect()
 }

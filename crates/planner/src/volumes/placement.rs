@@ -44,7 +44,7 @@ pub(crate) fn has_folders(template: &Template) -> bool {
 impl TaskVolumes {
     /// The volumes of a task in a slot.
     pub(crate) fn of(view: &Snapshot, template: &Template, slot: u64, new: &NewBindings) -> Self {
-        let mounter = Mounter::of_template(template).filter(|_| may_have_volumes(view, template));
+        let mounter = Mounter::of_template(template).filter(|it| it.may_have_volumes(view));
         let mounts = mounter.map(|it| it.in_slot(view, slot)).unwrap_or_default();
         let rule = rule(view, template, slot, &mounts, new).unwrap_or_else(VolumeRule::Blocked);
         Self { mounts, rule: folders::narrow(view, template, slot, rule) }
@@ -67,8 +67,10 @@ impl TaskVolumes {
         template: &Template,
         slot: u64,
     ) -> Option<NodeId> {
-        let service =
-            template.service.filter(|_| !self.mounts.is_empty() || has_folders(template))?;
+        let service = template.service?;
+        if self.mounts.is_empty() && !has_folders(template) {
+            return None;
+        }
         view.tasks_in_slot(&service, slot).filter(|it| it.has_run()).last()?.node
     }
 }
@@ -83,31 +85,38 @@ fn rule(
     let volumes = || mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));
     let singles: Vec<&Volume> = volumes().map(AsRef::as_ref).filter(|it| is_single(it)).collect();
     let constraints = Constraints::read(&template.spec.placement.constraints);
+    // A volume already has a node.
     if let Some(pinned) = pinned(view, &singles, |node| constraints.met_by(node), new)? {
         return Ok(pinned);
     }
+    // This task chooses the node for all services that share its volumes.
     if !singles.is_empty() {
         return group(view, template, slot, singles, new);
     }
-    let prepared = |volume: &Volume| {
-        let name = volume.name();
-        let is_unmanaged = |node: &&Node| node.volume(name).is_some_and(|it| it.is_unmanaged);
-        let nodes: BTreeSet<NodeId> =
-            view.nodes_reporting(name).filter(is_unmanaged).map(|it| it.id).collect();
-        (!nodes.is_empty()).then(|| VolumeRule::Among { volume: name.to_owned(), nodes })
-    };
-    let mut prepared = volumes().filter(|_| !template.global).filter_map(|it| prepared(it));
-    let chooses_node = !template.global && template.spec.primary().is_none();
-    match prepared.next() {
-        Some(prepared) => Ok(prepared),
-        None if chooses_node && is_primary(view, &template.service_annotations) => {
-            group(view, template, slot, Vec::new(), new)
-        }
-        None if chooses_node && folders::is_unplaced(view, template) => {
-            group(view, template, slot, Vec::new(), new)
-        }
-        None => Ok(VolumeRule::Any),
+    if template.global {
+        return Ok(VolumeRule::Any);
     }
+    if let Some(prepared) = volumes().find_map(|volume| prepared_nodes(view, volume)) {
+        return Ok(prepared);
+    }
+    // A sidecar follows its primary.
+    if template.spec.primary().is_some() {
+        return Ok(VolumeRule::Any);
+    }
+    // This task chooses the node for its sidecars, or for the services that share its host folders.
+    if is_primary(view, &template.service_annotations) || folders::is_unplaced(view, template) {
+        return group(view, template, slot, Vec::new(), new);
+    }
+    Ok(VolumeRule::Any)
+}
+
+/// The rule for a volume that a user has created with options on some nodes; `None` for any other volume.
+fn prepared_nodes(view: &Snapshot, volume: &Volume) -> Option<VolumeRule> {
+    let name = volume.name();
+    let is_unmanaged = |node: &&Node| node.volume(name).is_some_and(|copy| copy.is_unmanaged);
+    let nodes: BTreeSet<NodeId> =
+        view.nodes_reporting(name).filter(is_unmanaged).map(|node| node.id).collect();
+    (!nodes.is_empty()).then(|| VolumeRule::Among { volume: name.to_owned(), nodes })
 }
 
 /// The rule for the node that has some of these volumes; `None` if none of them has a node yet.
@@ -187,12 +196,8 @@ fn group(
     if let Some(tied) = folders::group_rule(view, &members, suits_all, new) {
         return Ok(tied);
     }
-    let is_shared = |member: &Service| {
-        volumes.iter().any(|it| is_shared_by_slots(&Mounter::of_service(member), it.name()))
-    };
-    let count = |member: &Service| concurrency(&member.spec).filter(|_| is_shared(member));
     // For one task, the other filters give more precise reasons.
-    if members.len() <= 1 && members.iter().all(|it| count(it).unwrap_or(1) <= 1) {
+    if members.len() <= 1 && members.iter().all(|member| task_count(member, &volumes) <= 1) {
         return Ok(VolumeRule::Any);
     }
     let mut group = Group {
@@ -206,27 +211,46 @@ fn group(
     group.services.sort();
     let mut counts = Vec::new();
     for member in &members {
-        let is_shared = is_shared(member);
-        let count = i64::try_from(count(member).unwrap_or(1)).unwrap_or(i64::MAX);
-        let reserved = &member.spec.task.resources.reservations;
-        let add = |sum: &mut i64, each: i64| *sum = sum.saturating_add(each.saturating_mul(count));
-        add(&mut group.nano_cpus, reserved.nano_cpus);
-        add(&mut group.memory_bytes, reserved.memory_bytes);
+        let count = i64::try_from(task_count(member, &volumes)).unwrap_or(i64::MAX);
+        add_needed(&mut group, member, count);
         counts.push((&member.spec.task, count));
-        let counts = |task: &Task| task.may_run() && (is_shared || task.slot == slot);
-        for task in view.tasks_of_service(&member.id).filter(|task| counts(task)) {
-            let Some(node) = task.node else { continue };
-            let held = group.held.entry(node).or_default();
-            let reserved = &task.spec().resources.reservations;
-            *held = (
-                held.0.saturating_add(reserved.nano_cpus),
-                held.1.saturating_add(reserved.memory_bytes),
-            );
+        let has_all_slots = shares_among_slots(member, &volumes);
+        for task in view.tasks_of_service(&member.id).filter(|task| task.may_run()) {
+            if has_all_slots || task.slot == slot {
+                add_held(&mut group, task);
+            }
         }
     }
     let has_units = |node: &Node| generic::has_units(&counts, &node.description);
     group.nodes.retain(|id| view.node(id).is_some_and(|node| has_units(node)));
     Ok(VolumeRule::Group(group))
+}
+
+/// Whether all slots of the service mount one of the volumes, and so must run on one node.
+fn shares_among_slots(service: &Service, volumes: &[Volume]) -> bool {
+    let mounter = Mounter::of_service(service);
+    volumes.iter().any(|volume| is_shared_by_slots(&mounter, volume.name()))
+}
+
+/// How many tasks of the service must run on the node of the volumes.
+fn task_count(service: &Service, volumes: &[Volume]) -> u64 {
+    if shares_among_slots(service, volumes) { concurrency(&service.spec).unwrap_or(1) } else { 1 }
+}
+
+/// Adds the reservations of `count` tasks of the service to what the group needs.
+fn add_needed(group: &mut Group, service: &Service, count: i64) {
+    let each = &service.spec.task.resources.reservations;
+    group.nano_cpus = group.nano_cpus.saturating_add(each.nano_cpus.saturating_mul(count));
+    group.memory_bytes = group.memory_bytes.saturating_add(each.memory_bytes.saturating_mul(count));
+}
+
+/// Adds the reservations of a task to what the group already holds on its node.
+fn add_held(group: &mut Group, task: &Task) {
+    let Some(node) = task.node else { return };
+    let reserved = &task.spec().resources.reservations;
+    let (nano_cpus, memory_bytes) = group.held.entry(node).or_default();
+    *nano_cpus = nano_cpus.saturating_add(reserved.nano_cpus);
+    *memory_bytes = memory_bytes.saturating_add(reserved.memory_bytes);
 }
 
 /// True if a new task would write to a copy or a host folder to which an old task writes.
@@ -240,9 +264,11 @@ pub(crate) fn writes_same_copy(view: &Snapshot, new: &Task, old: &Task) -> bool 
         let mounts = mounter.in_slot(view, task.slot).into_iter();
         mounts.filter(|it| !it.read_only).map(|it| it.name).collect()
     };
+    if !old.volumes.is_empty() && !volumes(new).is_disjoint(&volumes(old)) {
+        return true;
+    }
     let theirs = storage_of_task(view, old);
-    !old.volumes.is_empty() && !volumes(new).is_disjoint(&volumes(old))
-        || storage_of_task(view, new).iter().any(|own| theirs.iter().any(|it| own.overlaps(it)))
+    storage_of_task(view, new).iter().any(|own| theirs.iter().any(|it| own.overlaps(it)))
 }
 
 fn is_single(volume: &Volume) -> bool {

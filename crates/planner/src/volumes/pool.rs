@@ -87,8 +87,10 @@ impl<'v> VolumeGroup<'v> {
 
     /// The volumes that need a conversion before the group's next snapshot.
     pub(crate) fn unconverted(&self, view: &Snapshot) -> Vec<&'v Volume> {
-        let needs_pool = self.needs_pool();
-        self.volumes.iter().copied().filter(|it| needs_pool && is_plain(view, it)).collect()
+        if !self.needs_pool() {
+            return Vec::new();
+        }
+        self.volumes.iter().copied().filter(|it| is_plain(view, it)).collect()
     }
 }
 

@@ -112,9 +112,15 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
     let mut steps = Vec::new();
     let mut covered = BTreeSet::<VolumeId>::new();
     for volume in volumes.into_iter().filter(|it| it.copy.has_data()) {
-        let recovery = Recovery::of(view, volume).filter(|_| !covered.contains(&volume.id));
-        let is_open = recovery != Some(Recovery::Standby) && !covered.contains(&volume.id);
-        if let Some(replace) = replacement(view, volume).filter(|_| is_open) {
+        // An earlier step also recovers this volume.
+        if covered.contains(&volume.id) {
+            continue;
+        }
+        let recovery = Recovery::of(view, volume);
+        // Without a standby copy, a member gets its data from the other members.
+        if recovery != Some(Recovery::Standby)
+            && let Some(replace) = replacement(view, volume)
+        {
             covered.extend(lost_with(view, volume).iter().map(|it| it.id));
             steps.push(replace);
             continue;
@@ -185,8 +191,11 @@ fn replaceable<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, 
 /// would keep the member from starting. A volume with a standby copy is not included: a reset forgets that copy.
 #[must_use]
 pub fn lost_with<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Volume> {
-    let member = replaceable(view, volume).filter(|_| is_lost(view, volume));
-    let own = member.into_iter().flat_map(|(service, slot)| own_volumes(view, service, slot));
+    let Some((service, slot)) = replaceable(view, volume) else { return Vec::new() };
+    if !is_lost(view, volume) {
+        return Vec::new();
+    }
+    let own = own_volumes(view, service, slot).into_iter();
     own.filter(|it| it.id != volume.id && it.activity.standby.is_none() && is_lost(view, it))
         .collect()
 }

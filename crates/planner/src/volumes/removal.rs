@@ -27,31 +27,21 @@ pub fn release_volume(
              its former nodes, or remove them as `swarm doctor` advises"
         ));
     }
-    let is_used = |volume: &&Arc<Volume>| {
-        volume.operations().any(|it| {
-            (it.node, &it.copy) == (node.id, name)
-                || volume.is_current_copy(node.id, name, copy.mark)
-        })
-    };
-    if let Some(reason) = view.volumes().find(is_used).and_then(|it| it.busy_reason()) {
+    if let Some(reason) = busy_reason(view, node, copy) {
         return Err(reason);
     }
+    // A copy that a volume is about to adopt still has its own name.
     let adopter = view.volumes().find(|it| {
         it.node == Some(node.id)
             && matches!(&it.copy, CurrentCopy::Adopted(source) if source == name)
     });
     let volume = adopter.or_else(|| view.volume_by_name(name)).map(AsRef::as_ref);
     let is_current = volume.is_some_and(|it| adopter.is_some() || is_current(view, it, node, copy));
-    let checked = check_referrers(view, Some(node), name, volume, removal);
-    let is_needed = checked.is_err();
-    // After a restore, or on a host that has joined again, the data waits for an adoption.
-    let has_data = volume.zip(copy.mark).is_some_and(|(volume, mark)| {
-        volume.is_older_than(&mark) || volume.required_copy().is_some_and(|it| it.accepts(&mark))
-    });
-    let mut warnings = match checked {
-        _ if !is_current && !has_data && removal == Removal::Named => Vec::new(),
-        checked => checked?,
-    };
+    let referrers = check_referrers(view, Some(node), name, volume, removal);
+    let is_needed = referrers.is_err();
+    let has_data = is_current || volume.is_some_and(|volume| awaits_adoption(volume, copy));
+    // A user may remove any other copy by name, even while services use the volume.
+    let mut warnings = if removal == Removal::Named && !has_data { Vec::new() } else { referrers? };
     let is_stale = match volume {
         Some(volume) => volume.scope == VolumeScope::Single && !is_current,
         None => copy.mark.is_some(),
@@ -62,13 +52,32 @@ pub fn release_volume(
              remove it with `swarm volume rm --node self {name}`"
         ));
     }
-    let is_last = |volume: &Volume| {
-        let is_per_node = volume.scope == VolumeScope::PerNode;
-        is_per_node && !is_needed && view.nodes_reporting(name).all(|it| it.id == node.id)
+    let Some(volume) = volume else { return Ok((None, warnings)) };
+    // The managers forget a `single` volume with its current copy, and an unused `per-node` one with its last.
+    let is_unused_per_node = volume.scope == VolumeScope::PerNode && !is_needed;
+    let is_last = is_unused_per_node && view.nodes_reporting(name).all(|it| it.id == node.id);
+    if !is_current && !is_last {
+        return Ok((None, warnings));
+    }
+    warnings.extend(other_copies(view, volume, node, name));
+    Ok((Some(Change::RemoveVolume(volume.id)), warnings))
+}
+
+/// The refusal for a copy that a running operation writes or reads.
+fn busy_reason(view: &Snapshot, node: &Node, copy: &ReportedVolume) -> Option<String> {
+    let uses_copy = |volume: &&Arc<Volume>| {
+        volume.operations().any(|operation| {
+            let is_new_copy = operation.node == node.id && operation.copy == copy.name;
+            is_new_copy || volume.is_current_copy(node.id, &copy.name, copy.mark)
+        })
     };
-    let forgotten = volume.filter(|it| is_current || is_last(it));
-    warnings.extend(forgotten.into_iter().flat_map(|it| other_copies(view, it, node, name)));
-    Ok((forgotten.map(|it| Change::RemoveVolume(it.id)), warnings))
+    view.volumes().find(uses_copy)?.busy_reason()
+}
+
+/// Whether the copy has the volume's data, as after a cluster restore or on a host that has joined again.
+fn awaits_adoption(volume: &Volume, copy: &ReportedVolume) -> bool {
+    let Some(mark) = copy.mark else { return false };
+    volume.is_older_than(&mark) || volume.required_copy().is_some_and(|it| it.accepts(&mark))
 }
 
 /// A warning for each standby copy and old copy that outlives the `removed` copy on `home`.
@@ -116,8 +125,10 @@ fn check_referrers(
 
 /// True if the copy has the data of a `single` volume.
 fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolume) -> bool {
+    if volume.scope == VolumeScope::PerNode {
+        return false;
+    }
     match view.volume_node(volume) {
-        _ if volume.scope == VolumeScope::PerNode => false,
         // The node may not know the mark of a copy that its pool hides.
         Some(home) if home == node.id && node.pool_fault(&copy.name).is_some() => {
             !volume.is_other_copy(Some(home), home, &copy.name)
@@ -142,31 +153,34 @@ fn is_mounted(
     removal: Removal,
 ) -> bool {
     let mounter = match referrer {
-        Referrer::Service(service) => Some(Mounter::of_service(service)),
-        Referrer::Previous(service, spec) => Some(Mounter::of_spec(service.id, spec)),
+        Referrer::Service(service) => Mounter::of_service(service),
+        Referrer::Previous(service, spec) => Mounter::of_spec(service.id, spec),
         Referrer::Revision(_, spec) => {
             let id =
                 view.service_by_name(&spec.annotations.name).map_or(ServiceId::MIN, |it| it.id);
-            Some(Mounter::of_spec(id, spec))
+            Mounter::of_spec(id, spec)
         }
         // The node itself refuses while a container mounts the copy. It knows that before the managers.
-        Referrer::Task(_) => None,
+        Referrer::Task(_) => return false,
     };
-    let (tracked_name, slot) = volume.map_or((name, 1), |it| (it.name(), it.slot));
-    mounter.is_some_and(|mounter| {
-        let is_tracked = match removal {
-            Removal::Named => {
-                let is_declared = |path| mounter.anonymous(path, slot).name == tracked_name;
-                !mounter.mounts_of(tracked_name, slot).is_empty()
-                    || matches!(referrer, Referrer::Service(_))
-                        && mounter.image_paths(view).into_iter().any(is_declared)
-            }
-            Removal::Prune => mounter.has_volume(view, tracked_name, slot),
-        };
-        is_tracked
-            || node
-                .is_some_and(|node| slots_in(name).any(|slot| mounter.names_on(node, name, slot)))
-    })
+    let tracked_name = volume.map_or(name, |volume| volume.name());
+    let slot = volume.map_or(1, |volume| volume.slot);
+    let is_tracked = match removal {
+        Removal::Named => {
+            let is_declared = |path| mounter.anonymous(path, slot).name == tracked_name;
+            let is_of_image = || {
+                matches!(referrer, Referrer::Service(_))
+                    && mounter.image_paths(view).into_iter().any(is_declared)
+            };
+            !mounter.mounts_of(tracked_name, slot).is_empty() || is_of_image()
+        }
+        Removal::Prune => mounter.has_volume(view, tracked_name, slot),
+    };
+    if is_tracked {
+        return true;
+    }
+    // The placeholders of a mount may give that name on this node.
+    node.is_some_and(|node| slots_in(name).any(|slot| mounter.names_on(node, name, slot)))
 }
 
 /// The slots for which a template could give that name: 1, and each number at the end of its digits.

@@ -29,36 +29,43 @@ pub(super) fn record_damage(
 ) {
     use OperationKind::{Backup, Check, Restore, RestoreAs};
     let Some(operation) = volume.operation() else { return };
-    let shows_damage = |it: &OperationOutcome| match &it.fault {
-        Some(OperationFault::Copy(CopyFault::IncompleteSnapshot { .. })) => true,
-        // All volumes of a group share the outcome, but each has its own repository.
-        Some(OperationFault::Copy(CopyFault::Damaged { address, .. })) => {
-            address.rsplit('/').next() == Some(volume.name())
-        }
-        _ => false,
-    };
-    let has_failed_check = activity.outcome(Check).is_some_and(shows_damage);
+    let has_failed_check = activity.outcome(Check).is_some_and(|last| shows_damage(volume, last));
+    let has_succeeded = outcome.fault.is_none();
     let damaged = &mut activity.damaged_snapshot;
-    let is_ok = outcome.fault.is_none();
-    let restored = operation.backup_source().filter(|it| it.volume == volume.name());
-    let restored = restored.map(|it| it.id.as_str()).unwrap_or_default();
     match outcome.kind {
-        Restore | RestoreAs if shows_damage(outcome) && !restored.is_empty() => {
-            restored.clone_into(damaged)
+        Restore | RestoreAs => {
+            let source = operation.backup_source().filter(|source| source.volume == volume.name());
+            let restored = source.map(|source| source.id.as_str()).unwrap_or_default();
+            if shows_damage(volume, outcome) && !restored.is_empty() {
+                restored.clone_into(damaged);
+            } else if has_succeeded && !has_failed_check && *damaged == restored {
+                // The damaged snapshot can be read again, and no check has found other damage.
+                damaged.clear();
+            }
         }
-        Restore | RestoreAs if is_ok && !has_failed_check && *damaged == restored => {
-            damaged.clear();
-        }
+        // A check names no snapshot, so the newest one counts as damaged.
         Check if has_failed_check => {
             if let Some(last) = &activity.last_backup {
                 damaged.clone_from(&last.snapshot);
             }
         }
         // The node has read the whole repository, and warns of any damage.
-        Backup if is_ok && outcome.warnings.is_empty() && !damaged.is_empty() => {
+        Backup if has_succeeded && outcome.warnings.is_empty() && !damaged.is_empty() => {
             damaged.clear();
             activity.outcomes.retain(|it| it.kind != Check || it.fault.is_none());
         }
         _ => {}
+    }
+}
+
+/// Whether an operation has failed because the volume's repository is damaged.
+fn shows_damage(volume: &Volume, outcome: &OperationOutcome) -> bool {
+    match &outcome.fault {
+        Some(OperationFault::Copy(CopyFault::IncompleteSnapshot { .. })) => true,
+        // All volumes of a group share the outcome, but each has its own repository.
+        Some(OperationFault::Copy(CopyFault::Damaged { address, .. })) => {
+            address.rsplit('/').next() == Some(volume.name())
+        }
+        _ => false,
     }
 }

@@ -192,12 +192,11 @@ impl Findings {
     ) -> Self {
         let mut findings = Self::default();
         let mounter = Mounter::of_spec(id, spec);
-        for (data, _) in mounter
-            .untracked_writes(1)
-            .filter(|_| starts_first(spec) && concurrency(spec) != Some(0))
-        {
-            let share = data.how_to_share(view, id, spec);
-            findings.warnings.push(format!("{}; {share}", stops_first(&data)));
+        if starts_first(spec) && concurrency(spec) != Some(0) {
+            for (data, _) in mounter.untracked_writes(1) {
+                let share = data.how_to_share(view, id, spec);
+                findings.warnings.push(format!("{}; {share}", stops_first(&data)));
+            }
         }
         findings.ephemeral(view, &mounter, spec);
         if !mounter.may_have_volumes(view) && mounter.planned_in(view, 1).is_empty() {
@@ -211,22 +210,24 @@ impl Findings {
         findings.anonymous(view, &mounter, first_slot);
         let mut seen = BTreeSet::new();
         for slot in slots {
-            let warns = slot <= findings.last_warned_slot;
             let unmanaged = mounter.unmanaged_in(slot);
             findings.errors.extend(unmanaged.iter().filter_map(|it| options_on_tracked(view, it)));
             let mounts = effective_mounts(view, &mounter, slot, declarations);
+            // Earlier slots mount the same volumes.
             if mounts.iter().all(|mount| seen.contains(&mount.name)) {
                 continue;
             }
-            let mut first: Option<(&str, &Node)> = None;
-            let mut group = Vec::new();
+            let warns = slot <= findings.last_warned_slot;
+            let mut first_placed: Option<(&str, &Node)> = None;
+            let mut singles = Vec::new();
             for mount in &mounts {
                 let (scope, node) = scope_and_node(view, mounter, spec, slot, mount, declarations);
                 if scope == VolumeScope::Single && warns {
-                    group.push((mount.name.as_str(), failover_policy(view, mount)));
+                    singles.push(mount);
                 }
+                // One task can't mount volumes whose data is on different nodes.
                 if let Some(node) = node {
-                    let first = *first.get_or_insert((&mount.name, node));
+                    let first = *first_placed.get_or_insert((&mount.name, node));
                     if first.1.id != node.id {
                         findings.errors.push(split_group(view, first, (&mount.name, node)));
                     }
@@ -234,37 +235,59 @@ impl Findings {
                 if !seen.insert(mount.name.clone()) {
                     continue;
                 }
-                if warns && !mount.read_only && starts_first(spec) {
-                    findings.warnings.push(Notice::about(&mount.name, |name| {
-                        stops_first(&Data::Volume(name.to_owned()))
-                    }));
-                }
-                findings.errors.extend(name_clash(view, spec, &mount.name));
-                findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
-                findings.warnings.extend(
-                    missing_repository(view, &mount.name, &mount.fields.policy)
-                        .map(|it| it.with_advice()),
-                );
+                findings.any_scope(view, spec, mount, scope, slot);
                 match scope {
                     VolumeScope::Single => findings.single(view, &mounter, spec, mount, node, slot),
-                    VolumeScope::PerNode if is_of_member(view, &mounter, spec, &mount.name) => {
-                        findings.errors.push(needs_one_copy(&mount.name));
-                    }
-                    VolumeScope::PerNode if was_created_with_options(view, &mount.name) => {}
-                    VolumeScope::PerNode => findings.per_node(&mounter, mount),
+                    VolumeScope::PerNode => findings.per_node(view, &mounter, spec, mount),
                 }
             }
             findings.warnings.extend(conversions(view, &mounts));
-            // An automatic volume without the label fails over with the others.
-            group.retain(|(name, policy)| {
-                policy.standby.is_some()
-                    || !mounts.iter().any(|it| it.is_anonymous && it.name == *name)
-            });
-            for &(name, policy) in &group {
-                findings.warnings.extend(failover::warnings(view, name, policy, &[spec], &group));
-            }
+            findings.failovers(view, spec, &mounts, &singles);
         }
         findings
+    }
+
+    /// The checks of a mount that are the same for both scopes.
+    fn any_scope(
+        &mut self,
+        view: &Snapshot,
+        spec: &ServiceSpec,
+        mount: &TrackedMount,
+        scope: VolumeScope,
+        slot: u64,
+    ) {
+        let name = &mount.name;
+        if slot <= self.last_warned_slot && !mount.read_only && starts_first(spec) {
+            self.warnings
+                .push(Notice::about(name, |name| stops_first(&Data::Volume(name.to_owned()))));
+        }
+        self.errors.extend(name_clash(view, spec, name));
+        self.errors.extend(check_scope(name, scope, &mount.labels).err());
+        let missing = missing_repository(view, name, &mount.fields.policy);
+        self.warnings.extend(missing.map(|fault| fault.with_advice()));
+    }
+
+    /// Warns of the standby and failover labels of the `singles` among a slot's `mounts`.
+    fn failovers(
+        &mut self,
+        view: &Snapshot,
+        spec: &ServiceSpec,
+        mounts: &[TrackedMount],
+        singles: &[&TrackedMount],
+    ) {
+        let mut group = Vec::new();
+        for mount in singles {
+            let policy = failover_policy(view, mount);
+            // An automatic volume without the label fails over with the others.
+            let is_automatic = mounts.iter().any(|it| it.is_anonymous && it.name == mount.name);
+            if is_automatic && policy.standby.is_none() {
+                continue;
+            }
+            group.push((mount.name.as_str(), policy));
+        }
+        for &(name, policy) in &group {
+            self.warnings.extend(failover::warnings(view, name, policy, &[spec], &group));
+        }
     }
 
     /// Warns of the image's `VOLUME` paths whose data is deleted with each task.
@@ -273,7 +296,8 @@ impl Findings {
         if paths.is_empty() || spec.task.container().is_some_and(|it| it.attached) {
             return;
         }
-        let kept = mounter.planned_in(view, u64::from(!mounter.is_global));
+        let first_slot = if mounter.is_global { 0 } else { 1 };
+        let kept = mounter.planned_in(view, first_slot);
         paths.retain(|path| kept.iter().all(|it| it.target != *path));
         let warning = TaskWarning::of_unmounted(paths.into_iter().map(str::to_owned).collect());
         let name = &spec.annotations.name;
@@ -313,7 +337,21 @@ impl Findings {
         }
     }
 
-    fn per_node(&mut self, mounter: &Mounter<'_>, mount: &TrackedMount) {
+    fn per_node(
+        &mut self,
+        view: &Snapshot,
+        mounter: &Mounter<'_>,
+        spec: &ServiceSpec,
+        mount: &TrackedMount,
+    ) {
+        if is_of_member(view, mounter, spec, &mount.name) {
+            self.errors.push(needs_one_copy(&mount.name));
+            return;
+        }
+        // A volume with options may be shared storage.
+        if was_created_with_options(view, &mount.name) {
+            return;
+        }
         if !mounter.is_global && mount.fields.scope.is_none() {
             self.warnings.push(Notice::about(&mount.name, |name| format!(
                 "volume {name} has a separate copy on each node, and a task on a new node starts with \
@@ -402,27 +440,29 @@ fn scope_and_node<'v>(
         let others = users.iter().filter(|service| service.id != mounter.id);
         let others = others.map(|service| (Mounter::of_service(service), &service.spec));
         let scope = initial_scope(view, mount, others.chain([(mounter, spec)]), slot);
-        let node = discover(view, &mount.name, None, suitable).ok().flatten();
-        return (scope, node.filter(|_| scope == VolumeScope::Single));
+        if scope != VolumeScope::Single {
+            return (scope, None);
+        }
+        return (scope, discover(view, &mount.name, None, suitable).ok().flatten());
     };
     let declaration = declarations.iter().find(|it| it.volume.id == volume.id);
-    match declaration.and_then(Declaration::new_scope) {
-        Some(scope) => (scope, None),
-        None => {
-            // A volume without data follows the next task to another node.
-            let is_fixed = volume.copy.has_data() || view.volume_node(volume).is_none();
-            let node = locate(view, volume, suitable).ok().flatten().filter(|_| is_fixed);
-            (volume.scope, node)
-        }
+    if let Some(scope) = declaration.and_then(Declaration::new_scope) {
+        return (scope, None);
     }
+    // A volume without data follows the next task to another node.
+    if !volume.copy.has_data() && view.volume_node(volume).is_some() {
+        return (volume.scope, None);
+    }
+    (volume.scope, locate(view, volume, suitable).ok().flatten())
 }
 
 /// The policy of a mount that asks for automatic failover, or else the volume's policy.
 fn failover_policy<'a>(view: &'a Snapshot, mount: &'a TrackedMount) -> &'a VolumePolicy {
     let own = &mount.fields.policy;
-    view.volume_by_name(&mount.name)
-        .filter(|_| own.auto_failover.is_none())
-        .map_or(own, |it| it.policy())
+    if own.auto_failover.is_some() {
+        return own;
+    }
+    view.volume_by_name(&mount.name).map_or(own, |it| it.policy())
 }
 
 /// Announces the conversions that a standby label causes among the volumes of one task.
@@ -431,7 +471,10 @@ fn conversions(view: &Snapshot, mounts: &[TrackedMount]) -> Vec<Notice> {
         mount.fields.policy.needs_pool()
             || view.volume_by_name(&mount.name).is_some_and(|it| it.needs_pool())
     });
-    mounts.iter().filter(|_| needs_pool).filter_map(|it| announcement(view, &it.name)).collect()
+    if !needs_pool {
+        return Vec::new();
+    }
+    mounts.iter().filter_map(|it| announcement(view, &it.name)).collect()
 }
 
 fn stops_first(data: &Data) -> String {

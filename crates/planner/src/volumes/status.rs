@@ -94,18 +94,24 @@ pub struct VolumeStatus {
 impl VolumeStatus {
     /// False while an automatic failover is under way: a forced one would not wait for the lease.
     fn is_out_of_reach(&self, view: &Snapshot) -> bool {
-        self.state == VolumeState::Lost
-            || matches!(self.problem, Some(VolumeFault::PoolUnavailable { .. }))
-            || self.state == VolumeState::Unavailable
-                && self.node.is_some_and(|it| view.is_down(it))
-                && !is_pending(view, &self.volume, view.at())
+        if self.state == VolumeState::Lost {
+            return true;
+        }
+        if matches!(self.problem, Some(VolumeFault::PoolUnavailable { .. })) {
+            return true;
+        }
+        let is_down =
+            self.state == VolumeState::Unavailable && self.node.is_some_and(|it| view.is_down(it));
+        is_down && !is_pending(view, &self.volume, view.at())
     }
 
     /// While no task can reach the data: the node of a usable standby copy.
     #[must_use]
     pub fn failover_node(&self, view: &Snapshot) -> Option<NodeId> {
-        let standby =
-            self.volume.activity.standby.as_ref().filter(|_| self.is_out_of_reach(view))?;
+        let standby = self.volume.activity.standby.as_ref()?;
+        if !self.is_out_of_reach(view) {
+            return None;
+        }
         (Recovery::of(view, &self.volume)? == Recovery::Standby).then_some(standby.node)
     }
 
@@ -131,90 +137,73 @@ impl VolumeStatus {
 /// The status of every volume, sorted by name.
 #[must_use]
 pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
-    let status = |volume: &Arc<Volume>| {
-        let users = users_of(view, volume.name(), volume.slot);
-        let mut services: Vec<String> =
-            users.iter().map(|it| it.spec.annotations.name.clone()).collect();
-        services.sort();
-        let copies: Vec<NodeId> = view.nodes_reporting(volume.name()).map(|node| node.id).collect();
-        let located = locate(view, volume, |_| true);
-        let found = located.as_ref().ok().copied().flatten();
-        let kind = volume.operation().map(|operation| operation.kind);
-        let (state, problem) = match (
-            located,
-            found.and_then(|it| {
-                unavailable(view, volume, it).or_else(|| excluded(volume, it, &users))
-            }),
-        ) {
-            _ if kind.is_some_and(OperationKind::has_last_pass) => (VolumeState::Moving, None),
-            _ if kind.is_some_and(OperationKind::switches_copy) => (VolumeState::Restoring, None),
-            (Err(fault), _) | (_, Some(fault)) => (VolumeState::of(&fault), Some(fault)),
-            (Ok(None), _) if volume.scope == VolumeScope::Single || copies.is_empty() => {
-                (VolumeState::New, None)
-            }
-            (Ok(_), None) => (VolumeState::Ready, None),
-        };
-        let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
-        let standby_problem = standby_problem(view, volume);
-        let missing_second_node = missing_second_node(view, volume.name(), volume.policy());
-        let group = (volume.policy().standby.is_some() && !users.is_empty())
-            .then(|| VolumeGroup::of(view, volume));
-        let unconverted = group.iter().flat_map(|it| it.unconverted(view)).cloned().collect();
-        let volume = Arc::clone(volume);
-        let is_backup_suspended = backup_hook::is_suspended(view, &volume);
-        VolumeStatus {
-            volume,
-            state,
-            node,
-            problem,
-            services,
-            copies,
-            standby_problem,
-            missing_second_node,
-            unconverted,
-            is_backup_suspended,
+    view.volumes_with_prefix("").map(|volume| status_of(view, volume)).collect()
+}
+
+fn status_of(view: &Snapshot, volume: &Arc<Volume>) -> VolumeStatus {
+    let users = users_of(view, volume.name(), volume.slot);
+    let mut services: Vec<String> =
+        users.iter().map(|it| it.spec.annotations.name.clone()).collect();
+    services.sort();
+    let copies: Vec<NodeId> = view.nodes_reporting(volume.name()).map(|node| node.id).collect();
+    let located = locate(view, volume, |_| true);
+    let found = located.as_ref().ok().copied().flatten();
+    let kind = volume.operation().map(|operation| operation.kind);
+    let fault = match located {
+        Ok(Some(node)) => {
+            unavailable(view, volume, node).or_else(|| excluded(volume, node, &users))
         }
+        Ok(None) => None,
+        Err(fault) => Some(fault),
     };
-    view.volumes_with_prefix("").map(status).collect()
+    // A `per-node` volume never has a node, so only its copies show that it has data.
+    let is_new = found.is_none() && (volume.scope == VolumeScope::Single || copies.is_empty());
+    let (state, problem) = if kind.is_some_and(OperationKind::has_last_pass) {
+        (VolumeState::Moving, None)
+    } else if kind.is_some_and(OperationKind::switches_copy) {
+        (VolumeState::Restoring, None)
+    } else if let Some(fault) = fault {
+        (VolumeState::of(&fault), Some(fault))
+    } else if is_new {
+        (VolumeState::New, None)
+    } else {
+        (VolumeState::Ready, None)
+    };
+    let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
+    let standby_problem = standby_problem(view, volume);
+    let missing_second_node = missing_second_node(view, volume.name(), volume.policy());
+    let group = (volume.policy().standby.is_some() && !users.is_empty())
+        .then(|| VolumeGroup::of(view, volume));
+    let unconverted = group.iter().flat_map(|it| it.unconverted(view)).cloned().collect();
+    let volume = Arc::clone(volume);
+    let is_backup_suspended = backup_hook::is_suspended(view, &volume);
+    VolumeStatus {
+        volume,
+        state,
+        node,
+        problem,
+        services,
+        copies,
+        standby_problem,
+        missing_second_node,
+        unconverted,
+        is_backup_suspended,
+    }
 }
 
 /// Why the node of a volume takes no tasks; `None` if it does.
 pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<VolumeFault> {
-    let name = volume.name();
-    let host = hostname(node);
-    let start = || {
-        if volume.operation().is_none() && is_pending(view, volume, view.at()) {
-            return Advice::from(format!("wait for its automatic failover, or start {host} again"));
-        }
-        let mut remedies = vec![Remedy::harmless(format!("start {host} again"))];
-        // A node that isn't down yet may only be restarting, so nothing is reset for it.
-        let is_down = view.is_down(node.id);
-        if is_down
-            && Recovery::of(view, volume).is_none()
-            && let Some(replace) = replacement_remedy(view, volume)
-        {
-            let action = format!("make sure that it stays off and {}", replace.action);
-            remedies.push(Remedy { action, ..replace });
-            return Advice::of(remedies);
-        }
-        let mut way_out = ways_out(view, volume, Some(node.id));
-        way_out.action +=
-            &format!(", and add --force if {host} cannot report that its task has stopped");
-        remedies.push(way_out);
-        if is_down && is_stranded(view, volume) {
-            remedies.push(forced_reset(view, volume));
-        }
-        Advice::of(remedies)
-    };
     if node.takes_tasks() {
         return None;
     }
     let status = &node.status;
     let availability = node.spec.availability;
+    // The node is up, but a user has drained or paused it.
     let is_inactive = status.state != NodeState::Down && availability != Availability::Active;
-    let remedy = if is_inactive { activation(view, node).into() } else { start() };
-    let volume = name.to_owned();
-    let node = host.to_owned();
+    let remedy =
+        if is_inactive { activation(view, node).into() } else { outage_advice(view, volume, node) };
+    let volume = volume.name().to_owned();
+    let node = hostname(node).to_owned();
     Some(match (status.state, availability) {
         (NodeState::Down, _) => VolumeFault::NodeDown { volume, node, remedy },
         (_, Availability::Drain) => VolumeFault::NodeDrained { volume, node, remedy },
@@ -225,6 +214,34 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
             VolumeFault::NodeUnknown { volume, node, remedy }
         }
     })
+}
+
+/// What to do while the volume's node is down or not connected.
+fn outage_advice(view: &Snapshot, volume: &Volume, node: &Node) -> Advice {
+    let host = hostname(node);
+    if volume.operation().is_none() && is_pending(view, volume, view.at()) {
+        return Advice::from(format!("wait for its automatic failover, or start {host} again"));
+    }
+    let mut remedies = vec![Remedy::harmless(format!("start {host} again"))];
+    // A node that isn't down yet may only be restarting, so nothing is reset for it.
+    let is_down = view.is_down(node.id);
+    // The volume has no standby copy or backup, but the service's other members have its data.
+    if is_down
+        && Recovery::of(view, volume).is_none()
+        && let Some(replace) = replacement_remedy(view, volume)
+    {
+        let action = format!("make sure that it stays off and {}", replace.action);
+        remedies.push(Remedy { action, ..replace });
+        return Advice::of(remedies);
+    }
+    let mut way_out = ways_out(view, volume, Some(node.id));
+    way_out.action +=
+        &format!(", and add --force if {host} cannot report that its task has stopped");
+    remedies.push(way_out);
+    if is_down && is_stranded(view, volume) {
+        remedies.push(forced_reset(view, volume));
+    }
+    Advice::of(remedies)
 }
 
 /// A service whose constraints exclude the node of its volume, as after a change of the node's labels.

@@ -43,7 +43,10 @@ pub(crate) enum Data {
 impl Data {
     /// The untracked data that a mount without placeholders names.
     pub(crate) fn untracked(mount: &Mount) -> Option<Self> {
-        Self::at(mount, &mount.source).filter(|_| !mount.source.contains("{{"))
+        if mount.source.contains("{{") {
+            return None;
+        }
+        Self::at(mount, &mount.source)
     }
 
     /// The untracked data of a mount whose placeholders give it this source.
@@ -184,6 +187,7 @@ pub(crate) fn written_in(
             let first = Write { tasks: 1, slot, targets };
             all.entry(data).and_modify(|it| it.tasks = tasks).or_insert(first);
         }
+        // A slot without data of its own shows that all further slots write to the same.
         if index > 0 && all.len() == known {
             break;
         }
@@ -346,10 +350,12 @@ pub(crate) fn second_writer(data: &Data, verb: &str, writers: &str) -> String {
 /// How a compose file of `stack` mounts an existing volume. A fixed `name:` would give the volume to every
 /// project that is deployed from that file, so it's the advice only if no key yields the name.
 pub(crate) fn how_to_mount(volume: &str, stack: &str) -> String {
-    match volume.strip_prefix(&format!("{stack}_")).filter(|_| !stack.is_empty()) {
-        Some(key) => format!("in the compose file of stack {stack}, call the volume `{key}`"),
-        None => format!("in a compose file, give the volume `name: {volume}`"),
+    if !stack.is_empty()
+        && let Some(key) = volume.strip_prefix(&format!("{stack}_"))
+    {
+        return format!("in the compose file of stack {stack}, call the volume `{key}`");
     }
+    format!("in a compose file, give the volume `name: {volume}`")
 }
 
 /// The node on which a container without a service writes to the current copy of a volume.
