@@ -171,42 +171,46 @@ impl Dirty {
             self.follow_short(event);
             self.follow_awaited(event);
             self.has_new_spec |= writes_spec(event);
-            match event {
-                Event::Removed(Object::Service(service)) => {
-                    self.gone.insert(service.id);
-                    self.services.insert(service.id);
-                }
-                Event::Created(Object::Deployment(it)) => {
-                    self.deployments = true;
-                    self.stacks.insert(it.stack().to_owned());
-                }
-                Event::Created(object) | Event::Removed(object) => self.appeared(object),
-                Event::Updated { old: Object::Task(old), new: Object::Task(new) } => {
-                    self.task_changed(old, new);
-                }
-                Event::Updated { old: Object::Node(old), new: Object::Node(new) } => {
-                    self.node_changed(old, new);
-                }
-                Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
-                    self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
-                    self.all |= old.spec.rebalance != new.spec.rebalance;
-                    self.all |= old.spec.no_rebalance_on_return != new.spec.no_rebalance_on_return;
-                    self.all |= old.spec.encrypt_networks != new.spec.encrypt_networks;
-                    self.all |= old.spec.https != new.spec.https;
-                    self.all |= old.repository.state != new.repository.state;
-                }
-                Event::Updated { old: Object::Volume(old), new: object @ Object::Volume(new) } => {
-                    let changed = new.images.iter().filter(|it| !old.images.contains(it));
-                    self.guarded.extend(changed.map(|it| it.service.clone()));
-                    self.appeared(object);
-                }
-                Event::Updated { old: Object::Deployment(old), new: Object::Deployment(new) } => {
-                    let mut services = old.status.services.iter().zip(&new.status.services);
-                    self.all_volumes |=
-                        services.any(|(old, new)| old.completed_at != new.completed_at);
-                }
-                Event::Updated { new, .. } => self.appeared(new),
+            self.mark_affected(event);
+        }
+    }
+
+    /// Marks the object of an event, and those that depend on it.
+    fn mark_affected(&mut self, event: &Event) {
+        match event {
+            Event::Removed(Object::Service(service)) => {
+                self.gone.insert(service.id);
+                self.services.insert(service.id);
             }
+            Event::Created(Object::Deployment(deployment)) => {
+                self.deployments = true;
+                self.stacks.insert(deployment.stack().to_owned());
+            }
+            Event::Created(object) | Event::Removed(object) => self.mark_object(object),
+            Event::Updated { old: Object::Task(old), new: Object::Task(new) } => {
+                self.task_changed(old, new);
+            }
+            Event::Updated { old: Object::Node(old), new: Object::Node(new) } => {
+                self.node_changed(old, new);
+            }
+            Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
+                self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
+                self.all |= old.spec.rebalance != new.spec.rebalance;
+                self.all |= old.spec.no_rebalance_on_return != new.spec.no_rebalance_on_return;
+                self.all |= old.spec.encrypt_networks != new.spec.encrypt_networks;
+                self.all |= old.spec.https != new.spec.https;
+                self.all |= old.repository.state != new.repository.state;
+            }
+            Event::Updated { old: Object::Volume(old), new: object @ Object::Volume(new) } => {
+                let changed = new.images.iter().filter(|image| !old.images.contains(image));
+                self.guarded.extend(changed.map(|image| image.service.clone()));
+                self.mark_object(object);
+            }
+            Event::Updated { old: Object::Deployment(old), new: Object::Deployment(new) } => {
+                let mut services = old.status.services.iter().zip(&new.status.services);
+                self.all_volumes |= services.any(|(old, new)| old.completed_at != new.completed_at);
+            }
+            Event::Updated { new, .. } => self.mark_object(new),
         }
     }
 
@@ -307,28 +311,31 @@ impl Dirty {
     /// True if there is work for a round: marked objects, or a delay that has ended.
     #[must_use]
     pub fn is_due(&self, now: ClusterTime) -> bool {
-        self.all
-            || self.capacity_changed
-            || !self.services.is_empty()
-            || !self.nodes.is_empty()
-            || !self.tasks.is_empty()
-            || !self.loose.is_empty()
-            || !self.slots.is_empty()
-            || !self.fills.is_empty()
-            || !self.networks.is_empty()
-            || !self.unaddressed.is_empty()
-            || self.wakes.values().any(|at| *at <= now)
-            || self.all_volumes
-            || self.has_arrival
-            || self.deployments
-            || self.deployment_wake.is_some_and(|at| at <= now)
-            || !self.volumes.is_empty()
-            || self.volume_wakes.values().any(|at| *at <= now)
-            || self.verdicts.due_at().is_some_and(|at| at <= now)
-            || self.comparison.due_at().is_some_and(|at| at <= now)
+        self.has_marks() || self.wake_at().is_some_and(|at| at <= now)
     }
 
-    fn appeared(&mut self, object: &Object) {
+    /// Whether something waits for a round, and not for a time.
+    fn has_marks(&self) -> bool {
+        let marks = [
+            self.all,
+            self.all_volumes,
+            self.capacity_changed,
+            self.has_arrival,
+            self.deployments,
+            !self.services.is_empty(),
+            !self.nodes.is_empty(),
+            !self.tasks.is_empty(),
+            !self.loose.is_empty(),
+            !self.slots.is_empty(),
+            !self.fills.is_empty(),
+            !self.networks.is_empty(),
+            !self.unaddressed.is_empty(),
+            !self.volumes.is_empty(),
+        ];
+        marks.contains(&true)
+    }
+
+    fn mark_object(&mut self, object: &Object) {
         match object {
             Object::Service(service) => {
                 self.services.insert(service.id);
@@ -342,7 +349,7 @@ impl Dirty {
                 self.capacity_changed = true;
             }
             Object::Task(task) => {
-                self.task(task);
+                self.mark_task(task);
                 self.capacity_changed |= task.may_run();
             }
             Object::Node(node) => self.mark(Scope::Node(node.id)),
@@ -352,58 +359,56 @@ impl Dirty {
         }
     }
 
-    fn task(&mut self, task: &Task) {
+    fn mark_task(&mut self, task: &Task) {
         self.failures.note(task);
-        self.volumes_of(task);
-        let left = task.service().filter(|service| !self.gone.contains(service));
-        match (left, task.node) {
-            (Some(service), Some(node)) if task.template.global => {
-                self.slots.insert((service, node));
-            }
-            (Some(service), _) if self.is_fill(service, task) => {}
-            (Some(service), _) => _ = self.services.insert(service),
-            (None, _) => _ = self.tasks.insert(task.id),
+        self.mark_volumes_of(task);
+        let Some(service) = task.service().filter(|service| !self.gone.contains(service)) else {
+            // The task has no service, or has outlived it.
+            self.tasks.insert(task.id);
+            return;
+        };
+        if task.template.global
+            && let Some(node) = task.node
+        {
+            self.slots.insert((service, node));
+        } else if !self.is_fill(service, task) {
+            self.services.insert(service);
         }
     }
 
-    fn volumes_of(&mut self, task: &Task) {
+    fn mark_volumes_of(&mut self, task: &Task) {
         self.volumes.extend(task.volumes.iter().filter_map(|it| Some(it.copy.as_ref()?.volume)));
     }
 
     /// True if the task is unchanged since a plan created it to fill a slot. Then its service need
     /// not be planned before all slots are filled.
     fn is_fill(&self, service: ServiceId, task: &Task) -> bool {
-        let fill = self.fills.get(&service).filter(|fill| fill.has_made(task.slot));
-        let fresh = task.desired == TaskState::Running && task.replaces.is_none();
-        fill.is_some() && fresh && task.status.state <= TaskState::Assigned
+        let Some(fill) = self.fills.get(&service) else { return false };
+        let is_first = task.desired == TaskState::Running && task.replaces.is_none();
+        fill.has_made(task.slot) && is_first && task.status.state <= TaskState::Assigned
     }
 
-    /// Marks a task only after a change that affects decisions, which excludes most reports. READY,
-    /// RUNNING and the verdict matter for a task that replaces an old one: the old task may then stop, and an
-    /// update may continue.
+    /// Marks a task only after a change that affects decisions, which excludes most reports.
     fn task_changed(&mut self, old: &Task, new: &Task) {
-        let step = |task: &Task| {
-            let state = task.status.state;
-            let takes_over = |step: TaskState| state >= step && task.replaces.is_some();
-            let is_ready = task.desired == TaskState::Ready && takes_over(TaskState::Ready);
-            let runs = takes_over(TaskState::Running);
-            (task.desired, is_ready, runs, state.is_terminal(), state.min(TaskState::Assigned))
-        };
-        let is_judged = new.replaces.is_some() && old.verdict != new.verdict;
-        if step(old) != step(new) || old.fails_probe() != new.fails_probe() || is_judged {
-            self.task(new);
+        if affects_decisions(old, new) {
+            self.mark_task(new);
         }
+        // The report may decide the verdict on the task.
         if new.is_under_review() && old.status.progress() != new.status.progress() {
             self.verdicts.push(new.status.applied_at, new.id);
         }
         // The retry of a failed backup depends on these.
-        if (old.status.state, old.status.applied_at) != (new.status.state, new.status.applied_at) {
-            self.volumes_of(new);
+        if old.status.state != new.status.state || old.status.applied_at != new.status.applied_at {
+            self.mark_volumes_of(new);
         }
-        self.capacity_changed |= old.may_run() && !new.may_run();
+        // The task has released its resources and ports.
+        if old.may_run() && !new.may_run() {
+            self.capacity_changed = true;
+        }
         // The advice in the status of a waiting member depends on the health of the other members.
-        let has_data = |it: &Task| !it.volumes.is_empty() && it.wanted() && it.status.is_healthy();
-        self.capacity_changed |= has_data(old) != has_data(new);
+        if serves_data(old) != serves_data(new) {
+            self.capacity_changed = true;
+        }
     }
 
     fn node_changed(&mut self, old: &Node, new: &Node) {
@@ -411,18 +416,17 @@ impl Dirty {
         if fitness(old) != fitness(new) {
             self.mark(Scope::Node(new.id));
         }
-        let [old_fault, new_fault] =
-            [old, new].map(|node| node.pool.as_ref().map(|it| (&it.fault, &it.unavailable)));
+        let old_fault = old.pool.as_ref().map(|pool| (&pool.fault, &pool.unavailable));
+        let new_fault = new.pool.as_ref().map(|pool| (&pool.fault, &pool.unavailable));
         if old.unreported_since != new.unreported_since || old_fault != new_fault {
             self.capacity_changed = true;
             self.all_volumes = true;
         }
         if old.volumes != new.volumes {
             self.capacity_changed = true;
-            for (node, other) in [(old, new), (new, old)] {
-                let changed = node.volumes.iter().filter(|it| other.volume(&it.name) != Some(it));
-                self.volumes.extend(changed.filter_map(|it| Some(it.mark?.volume)));
-            }
+            let gone = old.volumes.iter().filter(|copy| new.volume(&copy.name) != Some(copy));
+            let added = new.volumes.iter().filter(|copy| old.volume(&copy.name) != Some(copy));
+            self.volumes.extend(gone.chain(added).filter_map(|copy| Some(copy.mark?.volume)));
         }
     }
 
@@ -447,67 +451,61 @@ impl Dirty {
                 || self.all
                 || self.deployment_wake.is_some_and(|at| at <= now),
         };
-        let guarded = std::mem::take(&mut self.guarded);
-        work.services
-            .extend(guarded.iter().filter_map(|name| Some(view.service_by_name(name)?.id)));
-        let stacks = std::mem::take(&mut self.stacks);
-        if !stacks.is_empty() {
-            let own = view.services().filter(|it| stacks.contains(it.spec.annotations.stack()));
-            work.services.extend(own.map(|service| service.id));
-        }
-        if std::mem::take(&mut self.all_volumes) || self.all {
-            work.volumes.extend(view.volumes().map(|volume| volume.id));
-        }
-        if std::mem::take(&mut self.has_new_spec) {
-            work.volumes.extend(view.volumes().filter(|it| it.history().is_some()).map(|it| it.id));
-        }
-        self.volume_wakes.retain(|volume, at| {
-            work.volumes.extend((*at <= now).then_some(*volume));
-            !work.volumes.contains(volume)
-        });
+        self.take_services(view, now, &mut work);
+        self.take_volumes(view, now, &mut work);
         if std::mem::take(&mut self.has_arrival) || self.all {
             self.comparison.set(Goal::of(view, now).is_some(), now);
         }
         work.balance = self.comparison.begin(now);
-        let due = self.wakes.iter().filter(|(_, at)| **at <= now).map(|(service, _)| *service);
-        work.services.extend(due);
         if !work.nodes.is_empty() && !self.all {
             let globals = self.globals.get_or_insert_with(|| globals(view));
-            for node in work.nodes.clone() {
-                work.slots.extend(globals.iter().map(|service| (*service, node)));
-                view.tasks_on_node(&node).for_each(|task| work.add(view, task));
+            work.add_dependents_of_nodes(view, globals);
+        }
+        for id in std::mem::take(&mut self.tasks) {
+            if let Some(task) = view.task(&id) {
+                work.add(view, task);
             }
-            // A job whose update found no node has no waiting task that the scheduler would retry.
-            let paused = view.services().filter(|it| it.spec.mode.is_job() && it.is_paused());
-            work.services.extend(paused.map(|job| job.id));
         }
-        for task in std::mem::take(&mut self.tasks) {
-            view.task(&task).into_iter().for_each(|task| work.add(view, task));
-        }
-        // The subnet of a removed network may serve a network without one.
-        if work.networks.iter().any(|network| view.network(network).is_none()) {
-            let without = view.networks().filter(|network| network.vnis.is_empty());
-            work.networks.extend(without.map(|network| network.id));
-        }
-        // Once the ingress network has its subnet, all nodes need an address on it.
-        let ingress = view.ingress().filter(|network| work.networks.contains(&network.id));
-        if ingress.is_some_and(|network| !network.vnis.is_empty()) {
-            work.unaddressed.extend(view.nodes().map(|node| node.id));
-        }
+        work.add_dependents_of_networks(view);
         if std::mem::take(&mut self.all) {
-            work.networks.extend(view.networks().map(|network| network.id));
-            work.nodes.extend(view.nodes().map(|node| node.id));
-            work.services.extend(view.services().map(|service| service.id));
-            view.tasks_oldest_first().for_each(|task| work.add(view, task));
-            let loose = work.loose.iter().filter_map(|task| view.task(task)?.service());
-            self.gone = loose.collect();
+            work.add_everything(view);
+            self.gone = work.loose.iter().filter_map(|task| view.task(task)?.service()).collect();
         }
-        work.services.iter().for_each(|service| {
+        // Planning a service covers its slots, and sets its next wake-up.
+        for service in &work.services {
             self.wakes.remove(service);
-        });
-        let Work { services, slots, .. } = &mut work;
-        slots.retain(|(service, _)| !services.contains(service));
+        }
+        work.slots.retain(|(service, _)| !work.services.contains(service));
         work
+    }
+
+    /// Adds the services that are marked by name or by stack, and those whose delay has ended.
+    fn take_services(&mut self, view: &Snapshot, now: ClusterTime, work: &mut Work) {
+        let names = std::mem::take(&mut self.guarded);
+        let guarded = names.iter().filter_map(|name| view.service_by_name(name));
+        work.services.extend(guarded.map(|service| service.id));
+        let stacks = std::mem::take(&mut self.stacks);
+        if !stacks.is_empty() {
+            let own =
+                view.services().filter(|service| stacks.contains(service.spec.annotations.stack()));
+            work.services.extend(own.map(|service| service.id));
+        }
+        let due = self.wakes.iter().filter(|(_, at)| **at <= now).map(|(service, _)| *service);
+        work.services.extend(due);
+    }
+
+    /// Adds the volumes that are marked together, and those whose delay has ended.
+    fn take_volumes(&mut self, view: &Snapshot, now: ClusterTime, work: &mut Work) {
+        if std::mem::take(&mut self.all_volumes) || self.all {
+            work.volumes.extend(view.volumes().map(|volume| volume.id));
+        }
+        if std::mem::take(&mut self.has_new_spec) {
+            let with_history = view.volumes().filter(|volume| volume.history().is_some());
+            work.volumes.extend(with_history.map(|volume| volume.id));
+        }
+        let due = self.volume_wakes.iter().filter(|(_, at)| **at <= now);
+        work.volumes.extend(due.map(|(volume, _)| *volume));
+        self.volume_wakes.retain(|volume, _| !work.volumes.contains(volume));
     }
 
     /// Stores the objects that did not fit into a plan, and the times at which services must be
@@ -575,6 +573,47 @@ fn writes_spec(event: &Event) -> bool {
     }
 }
 
+/// Whether the planner may decide differently after this change of a task.
+fn affects_decisions(old: &Task, new: &Task) -> bool {
+    // The planner has started or stopped the task.
+    if old.desired != new.desired {
+        return true;
+    }
+    // The task has got its addresses or its node.
+    if old.status.state.min(TaskState::Assigned) != new.status.state.min(TaskState::Assigned) {
+        return true;
+    }
+    // The task has ended.
+    if old.status.state.is_terminal() != new.status.state.is_terminal() {
+        return true;
+    }
+    // A successor has become ready or has started, so the old task may stop.
+    if is_ready_successor(old) != is_ready_successor(new)
+        || is_started_successor(old) != is_started_successor(new)
+    {
+        return true;
+    }
+    // A successor has got its verdict, so an update may continue.
+    if new.replaces.is_some() && old.verdict != new.verdict {
+        return true;
+    }
+    old.fails_probe() != new.fails_probe()
+}
+
+fn is_ready_successor(task: &Task) -> bool {
+    task.replaces.is_some()
+        && task.desired == TaskState::Ready
+        && task.status.state >= TaskState::Ready
+}
+
+fn is_started_successor(task: &Task) -> bool {
+    task.replaces.is_some() && task.status.state >= TaskState::Running
+}
+
+fn serves_data(task: &Task) -> bool {
+    !task.volumes.is_empty() && task.wanted() && task.status.is_healthy()
+}
+
 /// The objects that a group changes or depends on.
 fn objects_of(group: &Group) -> impl Iterator<Item = ObjectId> {
     let judged = group.changes.iter().flat_map(|change| match change {
@@ -610,6 +649,42 @@ fn globals(view: &Snapshot) -> BTreeSet<ServiceId> {
 }
 
 impl Work {
+    /// Adds what a change of the marked nodes can affect. `globals` are all global services.
+    fn add_dependents_of_nodes(&mut self, view: &Snapshot, globals: &BTreeSet<ServiceId>) {
+        for node in self.nodes.clone() {
+            self.slots.extend(globals.iter().map(|service| (*service, node)));
+            view.tasks_on_node(&node).for_each(|task| self.add(view, task));
+        }
+        // A job whose update found no node has no waiting task that the scheduler would retry.
+        let paused =
+            view.services().filter(|service| service.spec.mode.is_job() && service.is_paused());
+        self.services.extend(paused.map(|job| job.id));
+    }
+
+    /// Adds what a change of the marked networks can affect.
+    fn add_dependents_of_networks(&mut self, view: &Snapshot) {
+        // The subnet of a removed network may serve a network without one.
+        if self.networks.iter().any(|network| view.network(network).is_none()) {
+            let without = view.networks().filter(|network| network.vnis.is_empty());
+            self.networks.extend(without.map(|network| network.id));
+        }
+        // Once the ingress network has its subnet, all nodes need an address on it.
+        if let Some(ingress) = view.ingress()
+            && self.networks.contains(&ingress.id)
+            && !ingress.vnis.is_empty()
+        {
+            self.unaddressed.extend(view.nodes().map(|node| node.id));
+        }
+    }
+
+    fn add_everything(&mut self, view: &Snapshot) {
+        self.networks.extend(view.networks().map(|network| network.id));
+        self.nodes.extend(view.nodes().map(|node| node.id));
+        self.services.extend(view.services().map(|service| service.id));
+        view.tasks_oldest_first().for_each(|task| self.add(view, task));
+    }
+
+    /// Adds the unit in which a task is planned: its slot of a global service, its service, or itself.
     fn add(&mut self, view: &Snapshot, task: &Task) {
         let service = task.service().filter(|service| view.service(service).is_some());
         match (service, task.node) {

@@ -29,12 +29,18 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
     builder.examined += counted + builder.view.tasks_oldest_first().count();
     let free = usize::try_from(budget).unwrap_or(usize::MAX).saturating_sub(balance.moving());
     for _ in 0..free {
-        let Some(next) = balance.next_move().filter(|_| !builder.is_full()) else { break };
+        if builder.is_full() {
+            break;
+        }
+        let Some(next) = balance.next_move() else { break };
         balance.apply(&next);
         balance.hold(&next);
         orchestrate::relocate(builder, &next);
     }
-    if let Some(at) = balance.steady_at().filter(|_| builder.is_empty()) {
+    // No move has started, and no event will say that a task has run for long enough.
+    if builder.is_empty()
+        && let Some(at) = balance.steady_at()
+    {
         dirty.comparison.request_at(at);
     }
 }

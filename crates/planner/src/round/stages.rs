@@ -53,45 +53,22 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     let evicting = evict(&mut builder, &mut work);
     let add_specs = deployment::restore::add_specs;
     dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes, add_specs));
-    let slots = complete(view, &mut work);
-    // A removed service can have tasks for many plans, so a round does not visit the rest.
-    while let Some(task) = work.loose.first().copied()
-        && builder.fits(|builder| plan_loose(builder, task))
-    {
-        work.loose.pop_first();
-    }
-    rest.loose = std::mem::take(&mut work.loose);
-    for service in &work.services {
-        if !builder.fits(|builder| plan_service(builder, *service)) {
-            match builder.take_fill(*service) {
-                Some(fill) => _ = rest.fills.insert(*service, fill),
-                None => _ = rest.services.insert(*service),
-            }
-        }
-    }
-    for (service, node) in slots {
-        if !builder.fits(|builder| plan_slot(builder, service, node)) {
-            rest.slots.insert((service, node));
-        }
-    }
+    plan_services(&mut builder, &mut work, &mut rest);
     go_on_filling(&mut builder, &work, &mut rest);
     // Evictions are only known in this round. If the plan was full before all services of a node
     // were planned, examine the node again.
-    let cut = |services: &[ServiceId]| services.iter().any(|it| rest.services.contains(it));
-    let nodes = evicting.into_iter().filter(|(_, services)| cut(services)).map(|(node, _)| node);
-    rest.nodes = nodes.collect();
+    for (node, services) in evicting {
+        if services.iter().any(|service| rest.services.contains(service)) {
+            rest.nodes.insert(node);
+        }
+    }
     if work.capacity_changed {
         view.unassigned().for_each(|task| schedule::enqueue(&mut builder, task));
     }
     if work.balance {
         rebalance(&mut builder, dirty);
     }
-    let waiting = builder.take_waiting();
-    if !waiting.is_empty() {
-        let (context, counted) = dirty.scheduler_context(view);
-        builder.examined += counted + waiting.len();
-        schedule::place(&mut builder, context, waiting);
-    }
+    place_waiting(&mut builder, dirty);
     dirty.verdicts.plan(&mut builder);
     let requests = std::mem::take(&mut dirty.requests);
     if work.deployments {
@@ -130,6 +107,42 @@ fn evict(builder: &mut PlanBuilder<'_>, work: &mut Work) -> Vec<(NodeId, Vec<Ser
     let evicting: Vec<_> = nodes.map(|node| (node, evict::node(builder, node))).collect();
     work.services.extend(evicting.iter().flat_map(|(_, services)| services));
     evicting
+}
+
+/// Plans the marked tasks, services and slots. Those that do not fit into the plan go to `rest`.
+fn plan_services(builder: &mut PlanBuilder<'_>, work: &mut Work, rest: &mut Work) {
+    let slots = complete(builder.view, work);
+    // A removed service can have tasks for many plans, so a round does not visit the rest.
+    while let Some(task) = work.loose.first().copied()
+        && builder.fits(|builder| plan_loose(builder, task))
+    {
+        work.loose.pop_first();
+    }
+    rest.loose = std::mem::take(&mut work.loose);
+    for service in &work.services {
+        if !builder.fits(|builder| plan_service(builder, *service)) {
+            match builder.take_fill(*service) {
+                Some(fill) => _ = rest.fills.insert(*service, fill),
+                None => _ = rest.services.insert(*service),
+            }
+        }
+    }
+    for (service, node) in slots {
+        if !builder.fits(|builder| plan_slot(builder, service, node)) {
+            rest.slots.insert((service, node));
+        }
+    }
+}
+
+/// Runs the scheduler for the tasks that the earlier stages have passed to it.
+fn place_waiting(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
+    let waiting = builder.take_waiting();
+    if waiting.is_empty() {
+        return;
+    }
+    let (context, counted) = dirty.scheduler_context(builder.view);
+    builder.examined += counted + waiting.len();
+    schedule::place(builder, context, waiting);
 }
 
 /// Replaces marks by the objects that must be planned: a removed service by its tasks, and a slot
@@ -184,14 +197,21 @@ fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
 /// service is a job, or because it is stopped or removed.
 fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
     let Some(service) = view.service(&id) else { return true };
-    let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
-    let mut other_spec = false;
-    while let Some(task) = tasks.next() {
-        let counts = task.wanted() || tasks.peek().is_none();
-        other_spec |= counts && task.spec_version() != service.meta.spec_version;
+    if service.removal.is_some() || service.run_state != RunState::Started {
+        return true;
     }
-    let is_held = service.removal.is_some() || service.run_state != RunState::Started;
-    other_spec || service.is_updating() || service.spec.mode.is_job() || is_held
+    if service.is_updating() || service.spec.mode.is_job() {
+        return true;
+    }
+    // An update may start if a wanted task, or the newest one, has another spec.
+    let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
+    while let Some(task) = tasks.next() {
+        let is_newest = tasks.peek().is_none();
+        if (task.wanted() || is_newest) && task.spec_version() != service.meta.spec_version {
+            return true;
+        }
+    }
+    false
 }
 
 fn plan_tasks(
@@ -217,11 +237,11 @@ fn plan_tasks(
         if orchestrate::run_state::holds(builder, &found, &tasks) {
             return;
         }
-        let cancelled = deployment::jobs::cancellation(builder.view, &found);
-        let unmet = cancelled
+        let unmet = deployment::jobs::cancellation(builder.view, &found)
             .or_else(|| release_point::awaited(builder.view, &found))
-            .or_else(|| unmet_dependency(builder.view, &found));
-        if let Some(unmet) = unmet.or_else(|| missing_primary(builder.view, &found)) {
+            .or_else(|| unmet_dependency(builder.view, &found))
+            .or_else(|| missing_primary(builder.view, &found));
+        if let Some(unmet) = unmet {
             builder.hold_back(service, unmet);
         }
         volumes::holders::record(builder, &found);
