@@ -32,17 +32,19 @@ pub(super) fn take_all(
     if network.vnis.is_empty() {
         return Err(Some(TaskFault::NoSubnet { network: name_of(network) }));
     }
-    let of = |version: fn(&IpAddr) -> bool| {
-        let asked = wanted.and_then(|it| it.address(version));
-        let fits = |it: &IpNetwork| version(&it.ip()) && asked.is_none_or(|asked| asked == it.ip());
-        (had.iter().copied().find(fits), asked)
+    // For one version of IP: the address that can stay, and the one that the spec asks for.
+    let kept_and_asked = |is_version: fn(&IpAddr) -> bool| {
+        let asked = wanted.and_then(|wanted| wanted.address(is_version));
+        let can_stay =
+            |old: &IpNetwork| is_version(&old.ip()) && asked.is_none_or(|asked| asked == old.ip());
+        (had.iter().copied().find(can_stay), asked)
     };
-    let ipv4 = match of(IpAddr::is_ipv4) {
+    let ipv4 = match kept_and_asked(IpAddr::is_ipv4) {
         (Some(kept), _) => kept,
         (None, Some(IpAddr::V4(asked))) => take_requested(builder, network, asked)?,
         (None, _) => take(builder, network)?,
     };
-    let ipv6 = match of(IpAddr::is_ipv6) {
+    let ipv6 = match kept_and_asked(IpAddr::is_ipv6) {
         (Some(kept), _) => Some(kept),
         (None, Some(IpAddr::V6(asked))) => take_ipv6(builder, network, Some(asked))?,
         (None, _) => take_ipv6(builder, network, None)?,
@@ -73,9 +75,8 @@ fn take_ipv6(
             && builder.view.address_holder(id, ip).is_none()
     };
     let address = match wanted {
-        Some(wanted) => Some(wanted)
-            .filter(|it| config.admits_ipv6(*it) && is_unused(it))
-            .ok_or_else(|| taken(network, wanted.into()))?,
+        Some(wanted) if config.admits_ipv6(wanted) && is_unused(&wanted) => wanted,
+        Some(wanted) => return Err(taken(network, wanted.into())),
         None => config
             .ipv6_candidates(skipped)
             .find(|it| is_unused(it) && !is_fixed(builder, id, (*it).into()))

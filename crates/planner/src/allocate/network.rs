@@ -61,13 +61,12 @@ fn mtu(view: &Snapshot, network: &Network) -> u32 {
     let spec = &network.spec;
     let fitting = default_mtu(view, spec);
     let given = network.driver_options.get(MTU).or(spec.driver.options.get(MTU));
-    let is_imposed = should_encrypt(view, spec) && !spec.asks_for_encryption();
-    match given.and_then(|mtu| mtu.parse().ok()) {
-        None => fitting,
-        Some(given) if !is_imposed => given,
-        Some(given) if given >= IPV6_MTU => fitting.clamp(IPV6_MTU, given),
-        Some(given) => fitting.min(given),
+    let Some(given) = given.and_then(|mtu| mtu.parse::<u32>().ok()) else { return fitting };
+    let is_encrypted_by_cluster = should_encrypt(view, spec) && !spec.asks_for_encryption();
+    if !is_encrypted_by_cluster {
+        return given;
     }
+    if given >= IPV6_MTU { fitting.clamp(IPV6_MTU, given) } else { fitting.min(given) }
 }
 
 /// The IPv4 subnets in the spec, or else one from the cluster's pools. `None` if the pools are

@@ -65,7 +65,7 @@ fn endpoint(builder: &mut PlanBuilder<'_>, service: &Service) -> Result<Endpoint
 fn networks(view: &Snapshot, service: &Service) -> BTreeSet<NetworkId> {
     let is_published =
         service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
-    let ingress = view.ingress().filter(|_| is_published).map(|network| network.id);
+    let ingress = if is_published { view.ingress().map(|network| network.id) } else { None };
     let targets = service.spec.task.networks.iter().map(|it| it.target);
     let networks = targets.filter_map(|target| match target {
         NetworkTarget::Network(id) => Some(id),
@@ -143,11 +143,11 @@ fn virtual_ips_on(
     let network = network.ok_or_else(|| TaskFault::NetworkRemoved { network: id.to_string() })?;
     let mut wanted = service.spec.task.networks.iter();
     let wanted = wanted.find(|it| it.target == NetworkTarget::Network(id));
-    let fixed = || service.spec.task.fixed_addresses().filter(|(network, _)| *network == id);
+    let mut fixed = service.spec.task.fixed_addresses().filter(|(network, _)| *network == id);
     // After a scale-up, the only task keeps the address until it is replaced.
     let is_held =
-        |address| builder.view.tasks_of_service(&service.id).any(|it| holds(it, id, address));
-    if fixed().any(|(_, address)| service.spec.has_one_task() || is_held(address)) {
+        |address| builder.view.tasks_of_service(&service.id).any(|task| holds(task, id, address));
+    if fixed.any(|(_, address)| service.spec.has_one_task() || is_held(address)) {
         return Ok(Vec::new());
     }
     let addresses = take_all(builder, &network, wanted, &had)?;

@@ -31,7 +31,11 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
         return;
     }
     let waits = task.service().and_then(|service| builder.held_back(service)).cloned();
-    match waits.map_or_else(|| pending(builder, task.id, &task.template), |it| Err(Some(it))) {
+    let outcome = match waits {
+        Some(fault) => Err(Some(fault)),
+        None => pending(builder, task.id, &task.template),
+    };
+    match outcome {
         Ok(pending) => {
             let group = builder.decide_on(task, Reason::Allocated, Vec::new(), vec![pending]);
             if let Some(group) = group {
@@ -75,21 +79,35 @@ pub(crate) fn awaits_address(new: &Task, old: &Task) -> bool {
 }
 
 /// Whether a task on the `down` node gives up its fixed address, although its container may still run.
-/// Peers on an overlay network reach only the new holder. On a macvlan network both containers would
-/// answer. A task also keeps its address while the data of its service is on that node.
+/// Peers on an overlay network reach only the new holder.
 pub(crate) fn yields_address(view: &Snapshot, task: &Task, down: NodeId) -> bool {
-    let Some(service) = task.service().filter(|_| task.spec().has_fixed_address()) else {
+    let Some(service) = task.service() else { return false };
+    if !task.spec().has_fixed_address() {
         return false;
-    };
+    }
+    // On a macvlan network, both containers would answer.
     let mut networks = task.spec().fixed_addresses().filter_map(|(id, _)| view.network(&id));
-    let mut volumes = task.volumes.iter().filter_map(|it| view.volume(&it.copy.as_ref()?.volume));
-    let home = view.service(&service).and_then(|it| Home::of_spec(view, &it.spec));
-    let mut successors =
-        view.tasks_of_service(&service).filter(|it| it.wanted() && has_node(view, it.spec()));
-    networks.all(|it| !it.spec.is_macvlan())
-        && volumes.all(|it| it.node != Some(down))
-        && home.is_none_or(|it| !it.is(down))
-        && (!task.wanted() || successors.any(|new| awaits_address(new, task)))
+    if networks.any(|network| network.spec.is_macvlan()) {
+        return false;
+    }
+    // One of its volumes is on that node, so no successor could run elsewhere.
+    let mut volumes =
+        task.volumes.iter().filter_map(|used| view.volume(&used.copy.as_ref()?.volume));
+    if volumes.any(|volume| volume.node == Some(down)) {
+        return false;
+    }
+    // The same holds for the host folders of its service.
+    let home = view.service(&service).and_then(|service| Home::of_spec(view, &service.spec));
+    if home.is_some_and(|home| home.is(down)) {
+        return false;
+    }
+    // The task has been told to stop.
+    if !task.wanted() {
+        return true;
+    }
+    // Otherwise it keeps the address until a successor that has a node to run on waits for it.
+    view.tasks_of_service(&service)
+        .any(|new| new.wanted() && has_node(view, new.spec()) && awaits_address(new, task))
 }
 
 /// Whether the task has that address on that network.

@@ -40,14 +40,13 @@ fn allows(rule: &VolumeRule, node: &Node, info: &NodeInfo) -> bool {
         VolumeRule::Among { nodes, .. } => nodes.contains(&node.id),
         VolumeRule::Group(group) => {
             let has = &node.description;
-            let (cpus, memory) = group.held.get(&node.id).copied().unwrap_or_default();
+            // What the group's own tasks hold is part of its total, so it is not counted twice.
+            let (own_cpus, own_memory) = group.held.get(&node.id).copied().unwrap_or_default();
+            let other_cpus = info.nano_cpus.saturating_sub(own_cpus);
+            let other_memory = info.memory_bytes.saturating_sub(own_memory);
             group.nodes.contains(&node.id)
-                && fits(group.nano_cpus, has.nano_cpus, info.nano_cpus.saturating_sub(cpus))
-                && fits(
-                    group.memory_bytes,
-                    has.memory_bytes,
-                    info.memory_bytes.saturating_sub(memory),
-                )
+                && fits(group.nano_cpus, has.nano_cpus, other_cpus)
+                && fits(group.memory_bytes, has.memory_bytes, other_memory)
         }
         VolumeRule::Blocked(_) => false,
     }

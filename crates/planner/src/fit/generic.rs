@@ -59,8 +59,13 @@ pub(crate) fn share(
 
 /// Whether the other tasks of the node leave a named unit to this task.
 pub(crate) fn may_use(spec: &TaskSpec, kind: &str, name: &str, info: &NodeInfo) -> bool {
-    let sharers = if cdi::reserves(spec, kind) { 0 } else { info.sharers(kind, name) };
-    info.units(kind, name) == sharers
+    let users = info.units(kind, name);
+    // A task with a reservation needs the unit for itself.
+    if cdi::reserves(spec, kind) {
+        return users == 0;
+    }
+    // Other tasks may use it too, unless one of them has reserved it.
+    users == info.sharers(kind, name)
 }
 
 fn named(kind: &str, name: &str) -> GenericResource {

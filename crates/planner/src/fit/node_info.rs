@@ -201,7 +201,9 @@ impl NodeInfo {
         let Ok(wanted) = i64::try_from(overlap.wanted) else { return };
         if wanted > 0 {
             self.wanted = self.wanted.saturating_add_signed(sign * wanted);
-            overlap.service.into_iter().for_each(|it| count(&mut self.services, it, sign * wanted));
+            if let Some(service) = overlap.service {
+                count(&mut self.services, service, sign * wanted);
+            }
         }
     }
 
@@ -212,7 +214,9 @@ impl NodeInfo {
         self.tasks = self.tasks.saturating_add_signed(sign);
         if task.wanted {
             self.wanted = self.wanted.saturating_add_signed(sign);
-            task.template.service.into_iter().for_each(|it| count(&mut self.services, it, sign));
+            if let Some(service) = task.template.service {
+                count(&mut self.services, service, sign);
+            }
         }
         for port in host_ports(&task.template.endpoint.ports) {
             count(&mut self.ports, port, sign);
@@ -259,7 +263,7 @@ pub(crate) fn host_ports(ports: &[PortConfig]) -> impl Iterator<Item = Port> {
 }
 
 fn counted_on(task: &Task) -> Option<NodeId> {
-    task.node.filter(|_| task.may_run())
+    if task.may_run() { task.node } else { None }
 }
 
 /// The resources that a task of the snapshot uses.

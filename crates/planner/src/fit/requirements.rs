@@ -66,7 +66,11 @@ impl<'a> Requirements<'a> {
     /// Whether the node's version knows all settings of the task.
     pub(crate) fn is_known_to(&self, node: &Node) -> bool {
         let level = node.description.level;
-        !(1..LEVEL).contains(&level) || self.level() <= level
+        // The node has not reported its level, or is as new as this manager.
+        if level == 0 || level >= LEVEL {
+            return true;
+        }
+        self.level() <= level
     }
 
     /// The lowest level that knows the template, and its networks, secrets and configs.
@@ -90,8 +94,9 @@ fn networks<'a>(template: &'a Template, view: &'a Snapshot) -> impl Iterator<Ite
         NetworkTarget::Host | NetworkTarget::None => None,
     });
     let is_published = template.endpoint.ports.iter().any(|it| it.mode == PublishMode::Ingress);
-    let proxy = view.proxy_network().filter(|_| template.is_routed());
-    own.chain(proxy).chain(view.ingress().filter(|_| is_published)).map(AsRef::as_ref)
+    let proxy = if template.is_routed() { view.proxy_network() } else { None };
+    let ingress = if is_published { view.ingress() } else { None };
+    own.chain(proxy).chain(ingress).map(AsRef::as_ref)
 }
 
 fn plugins<'a>(spec: &'a TaskSpec, view: &'a Snapshot) -> Vec<Needs<'a>> {
@@ -110,6 +115,9 @@ fn plugins<'a>(spec: &'a TaskSpec, view: &'a Snapshot) -> Vec<Needs<'a>> {
 }
 
 fn volume_driver(mount: &Mount) -> Option<&str> {
-    let options = mount.volume.as_ref().filter(|_| mount.kind == MountKind::Volume)?;
+    if mount.kind != MountKind::Volume {
+        return None;
+    }
+    let options = mount.volume.as_ref()?;
     options.driver.as_ref().map(|driver: &Driver| driver.name.as_str())
 }

@@ -54,7 +54,8 @@ pub(crate) fn best_node_for(
     nodes.sort_by_key(|node| {
         let info = node_set.info(node.id);
         let members = services.iter().filter(|(service, _)| service.spec.has_members());
-        (members.map(|(service, _)| info.of_service(Some(service.id))).sum::<u64>(), info.wanted)
+        let members: u64 = members.map(|(service, _)| info.of_service(Some(service.id))).sum();
+        (members, info.wanted)
     });
     let best = nodes.iter().find(|it| group_refusal(view, &mut node_set, services, it).is_none());
     best.map(|node| node.id)

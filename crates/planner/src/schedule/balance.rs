@@ -179,10 +179,9 @@ impl<'v> Balance<'v> {
             self.view.tasks_of_service(&service.id).map(|task| &**task).collect();
         let mut counts: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut movable: BTreeMap<NodeId, Vec<&'v Task>> = BTreeMap::new();
-        let is_settled = is_settled(service)
-            && !service.is_awaited
-            && !tasks.iter().any(|task| failed_after_move(service, task));
-        let before = self.moving;
+        let service_may_move = may_move_tasks(service, &tasks);
+        let moving_before = self.moving;
+        // All tasks of a global service have slot 0, so each of them is taken alone.
         for slot in tasks.chunk_by(|a, b| !a.template.global && a.slot == b.slot) {
             let is_live = |task: &&&Task| task.wanted() && !task.status.state.is_terminal();
             let mut live = slot.iter().rev().filter(is_live);
@@ -190,17 +189,21 @@ impl<'v> Balance<'v> {
             let Some(node) = task.node else { continue };
             *counts.entry(node).or_default() += 1;
             *self.totals.entry(node).or_default() += 1;
-            let is_alone = live.next().is_none();
-            self.moving += usize::from(task.is_move && !is_alone);
+            // The predecessor still runs, so a move or an update of this slot is in progress.
+            if live.next().is_some() {
+                self.moving += usize::from(task.is_move);
+                continue;
+            }
             // A newer task that has ended found no room on the other node.
-            let is_newest = slot.last().is_some_and(|newest| newest.id == task.id);
-            let may_move = is_settled && is_alone && is_newest && self.may_move(task, node);
-            if may_move && self.is_steady(task) {
+            if slot.last().is_some_and(|newest| newest.id != task.id) {
+                continue;
+            }
+            if service_may_move && self.may_move(task, node) && self.is_steady(task) {
                 movable.entry(node).or_default().push(task);
             }
         }
         // The tasks of a service move one by one.
-        if movable.is_empty() || self.moving > before {
+        if movable.is_empty() || self.moving > moving_before {
             return None;
         }
         let template = Template::of(service.id, service.meta.spec_version, &service.spec);
@@ -209,37 +212,38 @@ impl<'v> Balance<'v> {
 
     /// Whether the task serves on a node that takes tasks, and keeps nothing there.
     fn may_move(&self, task: &Task, node: NodeId) -> bool {
-        let spec = task.spec();
-        let serves = task.status.is_healthy() && task.desired == TaskState::Running;
-        let takes = self.view.node(&node).is_some_and(|node| node.takes_tasks());
-        let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
-        let mut ports = task.template.endpoint.ports.iter().chain(&task.status.ports);
-        let restarts =
-            spec.restart.condition != RestartCondition::None || spec.restart.replace_lost;
-        let is_alone =
-            task.primary.is_none() && !is_primary(self.view, &task.template.service_annotations);
-        serves
-            && is_alone
-            && !spec.has_fixed_address()
-            && takes
-            && restarts
-            && self.goal.last_arrival().is_none_or(|at| task.meta.created_at <= at)
-            && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)
-            && task.volumes.is_empty()
-            && task.ephemeral_paths().is_empty()
-            && ports.all(|port| port.mode != PublishMode::Host)
-            && spec.networks.iter().all(|network| network.target != NetworkTarget::Host)
+        // The task is starting, unhealthy or about to stop.
+        if !task.status.is_healthy() || task.desired != TaskState::Running {
+            return false;
+        }
+        // Its node is paused, drained or down.
+        if !self.view.node(&node).is_some_and(|node| node.takes_tasks()) {
+            return false;
+        }
+        // The user wants no successor for this task, not even after the loss of its node.
+        let restart = &task.spec().restart;
+        if restart.condition == RestartCondition::None && !restart.replace_lost {
+            return false;
+        }
+        // The task was placed after the last node arrived, for example by an earlier move.
+        if self.goal.last_arrival().is_some_and(|at| task.meta.created_at > at) {
+            return false;
+        }
+        !is_tied_to_node(self.view, task)
     }
 
     /// Whether the task has run for long enough. Otherwise remembers when that will be so.
     fn is_steady(&mut self, task: &Task) -> bool {
-        let at = task.ran_at.after(MIN_UPTIME);
-        let at = self.goal.last_arrival().map_or(at, |it| at.max(it.after(ARRIVAL_DELAY)));
-        let is_steady = self.now.is_none_or(|now| at <= now);
-        if !is_steady {
-            self.steady_at = Some(self.steady_at.map_or(at, |other| other.min(at)));
+        let Some(now) = self.now else { return true };
+        let mut at = task.ran_at.after(MIN_UPTIME);
+        if let Some(arrival) = self.goal.last_arrival() {
+            at = at.max(arrival.after(ARRIVAL_DELAY));
         }
-        is_steady
+        if at <= now {
+            return true;
+        }
+        self.steady_at = Some(self.steady_at.map_or(at, |other| other.min(at)));
+        false
     }
 
     /// Number of moves in progress.
@@ -257,9 +261,10 @@ impl<'v> Balance<'v> {
         let open: Vec<&'v Arc<Node>> =
             self.view.nodes().filter(|node| node.takes_tasks()).collect();
         let found = self.services.values().filter_map(|placed| self.next_of(placed, &open));
-        let gain = |it: &Move<'_>| {
-            let [source, target] = it.tasks;
-            (it.evens != Evens::Nodes, source.saturating_sub(target), Reverse(it.task))
+        // Spreading a service comes before the totals. Then the largest difference wins.
+        let gain = |next: &Move<'_>| {
+            let [source, target] = next.tasks;
+            (next.evens != Evens::Nodes, source.saturating_sub(target), Reverse(next.task))
         };
         found.max_by_key(gain)
     }
@@ -300,14 +305,17 @@ impl<'v> Balance<'v> {
         spread: &Spread<'v>,
         nodes: [&'v Node; 2],
     ) -> Option<(Evens<'v>, [u64; 2])> {
+        if nodes[0].id == nodes[1].id {
+            return None;
+        }
         let labels = (0..spread.levels.len()).filter_map(|depth| spread.compare(depth, nodes));
         let of_service = (Evens::Service, nodes.map(|node| placed.on(node.id)));
         let total = (Evens::Nodes, nodes.map(|node| self.total(node.id)));
         let mut steps = labels.chain([of_service, total]);
         // If the source has just one task more than the target, a move would only swap their counts.
-        let first = steps.find(|(_, [source, target])| *source != target + 1);
-        let is_apart = nodes[0].id != nodes[1].id;
-        first.filter(|(_, [source, target])| is_apart && *source > target + 1)
+        let (evens, [source, target]) =
+            steps.find(|(_, [source, target])| *source != target + 1)?;
+        (source > target + 1).then_some((evens, [source, target]))
     }
 
     fn total(&self, node: NodeId) -> u64 {
@@ -315,31 +323,31 @@ impl<'v> Balance<'v> {
     }
 
     /// Counts the task on its new node. It does not move again.
-    pub(crate) fn apply(&mut self, it: &Move<'_>) {
-        let Some(task) = self.view.task(&it.task) else { return };
+    pub(crate) fn apply(&mut self, next: &Move<'_>) {
+        let Some(task) = self.view.task(&next.task) else { return };
         let Some(placed) = task.service().and_then(|service| self.services.get_mut(&service))
         else {
             return;
         };
         for counts in [&mut placed.counts, &mut self.totals] {
-            if let Some(count) = counts.get_mut(&it.from) {
+            if let Some(count) = counts.get_mut(&next.from) {
                 *count = count.saturating_sub(1);
             }
-            *counts.entry(it.to).or_default() += 1;
+            *counts.entry(next.to).or_default() += 1;
         }
-        if let Some(tasks) = placed.movable.get_mut(&it.from) {
-            tasks.retain(|other| other.id != it.task);
+        if let Some(tasks) = placed.movable.get_mut(&next.from) {
+            tasks.retain(|other| other.id != next.task);
             if tasks.is_empty() {
-                placed.movable.remove(&it.from);
+                placed.movable.remove(&next.from);
             }
         }
-        self.node_set.remove_task(it.from, used(task));
-        self.node_set.info_mut(it.to).add_task(used(task));
+        self.node_set.remove_task(next.from, used(task));
+        self.node_set.info_mut(next.to).add_task(used(task));
     }
 
     /// Prevents further moves of tasks of the same service.
-    pub(crate) fn hold(&mut self, it: &Move<'_>) {
-        if let Some(service) = self.view.task(&it.task).and_then(|task| task.service()) {
+    pub(crate) fn hold(&mut self, next: &Move<'_>) {
+        if let Some(service) = self.view.task(&next.task).and_then(|task| task.service()) {
             self.services.remove(&service);
         }
     }
@@ -405,8 +413,45 @@ fn failed_after_move(service: &Service, task: &Task) -> bool {
     is_present && task.is_move && task.ended_by_itself() && ran < MOVE_MONITOR
 }
 
-/// Whether the service runs all the time, and no change of it is in progress.
-fn is_settled(service: &Service) -> bool {
-    let runs = matches!(service.spec.mode, ServiceMode::Replicated { .. }) && !service.is_stopped();
-    runs && !service.is_updating() && !service.is_paused()
+/// Whether the state of a service allows moves. `tasks` are all of its tasks.
+fn may_move_tasks(service: &Service, tasks: &[&Task]) -> bool {
+    // Only replicas that run all the time can choose their node.
+    if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) || service.is_stopped() {
+        return false;
+    }
+    // An update is in progress, or has paused halfway.
+    if service.is_updating() || service.is_paused() {
+        return false;
+    }
+    // Another service waits for this one to complete, as for a migration.
+    if service.is_awaited {
+        return false;
+    }
+    !tasks.iter().any(|task| failed_after_move(service, task))
+}
+
+/// Whether the task has something that would not follow it to another node.
+fn is_tied_to_node(view: &Snapshot, task: &Task) -> bool {
+    let spec = task.spec();
+    // A sidecar and its primary share a node.
+    if task.primary.is_some() || is_primary(view, &task.template.service_annotations) {
+        return true;
+    }
+    // A successor gets the address only after this task has ended.
+    if spec.has_fixed_address() {
+        return true;
+    }
+    // Its spec mounts a volume or a folder of the host.
+    let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
+    if mounts.iter().any(|mount| mount.kind != MountKind::Tmpfs) {
+        return true;
+    }
+    // It has data on the node without such a mount, as in a volume that its image declares.
+    if !task.volumes.is_empty() || !task.ephemeral_paths().is_empty() {
+        return true;
+    }
+    // Clients reach it at the address of its node.
+    let mut ports = task.template.endpoint.ports.iter().chain(&task.status.ports);
+    ports.any(|port| port.mode == PublishMode::Host)
+        || spec.networks.iter().any(|network| network.target == NetworkTarget::Host)
 }

@@ -56,7 +56,7 @@ pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdic
     let avoided = failures.many(task.service(), task.spec_version(), now);
     let volumes = TaskVolumes::of(view, &task.template, task.slot, &NewBindings::new());
     let requirements = Requirements::of(&task.template, view).with_volumes(&volumes);
-    let preset = task.node.filter(|_| task.template.global);
+    let preset = if task.template.global { task.node } else { None };
     let breach = isolation::breach(view, &task.template.service_annotations, task.spec());
     let concerned = view.nodes().filter(|node| preset.is_none_or(|preset| preset == node.id));
     concerned
@@ -71,11 +71,10 @@ pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdic
                 Some(filter) => lacks(view, filter, &requirements, node, info),
                 None => rank(&requirements, info, avoided.on(node.id)),
             };
-            let here = task.may_run() && task.node == Some(node.id);
-            let verdict = match refusal {
-                _ if here => Verdict::Assigned,
-                Some(filter) => Verdict::Refused(filter),
-                None => Verdict::Fits,
+            let verdict = if task.may_run() && task.node == Some(node.id) {
+                Verdict::Assigned
+            } else {
+                refusal.map_or(Verdict::Fits, Verdict::Refused)
             };
             NodeVerdict { node: node.id, verdict, detail }
         })

@@ -40,11 +40,16 @@ impl Overlap {
 
     fn between<'t>(service: ServiceId, shares: impl Iterator<Item = Share<'t>>) -> Self {
         let shares: Vec<Share<'t>> = shares.collect();
+        // The node set counts both the started and the waiting tasks, but they never run together,
+        // and only one of the waiting tasks will start.
         let excess = |amount: fn(&Reservations) -> i64| {
-            let of = |waits| shares.iter().filter(move |it| it.waits == waits);
-            let started: i64 = of(false).map(|it| amount(it.reserved)).sum();
-            let waiting = || of(true).map(|it| amount(it.reserved));
-            (started + waiting().sum::<i64>()) - started.max(waiting().max().unwrap_or(0))
+            let started = shares.iter().filter(|share| !share.waits);
+            let started: i64 = started.map(|share| amount(share.reserved)).sum();
+            let waiting =
+                shares.iter().filter(|share| share.waits).map(|share| amount(share.reserved));
+            let counted = started + waiting.clone().sum::<i64>();
+            let needed = started.max(waiting.max().unwrap_or(0));
+            counted - needed
         };
         let wanted = shares.iter().filter(|it| it.wanted).count() as u64;
         Self {
@@ -89,7 +94,11 @@ pub(super) fn find<'v>(
     info: impl Fn(NodeId) -> NodeInfo,
 ) -> Option<InPlace<'v>> {
     let view = builder.view;
-    let service = waiting.template.service.filter(|_| waiting.is_held)?;
+    // A task that starts at once would run beside its predecessors.
+    if !waiting.is_held {
+        return None;
+    }
+    let service = waiting.template.service?;
     let nodes: BTreeSet<NodeId> = match waiting.node {
         Some(preset) => [preset].into(),
         None => {
@@ -104,6 +113,7 @@ pub(super) fn find<'v>(
             return None;
         }
         let overlap = Overlap::between(service, before.iter().map(|task| share(builder, task)));
+        // The node as it will be after the predecessors have ended.
         let mut info = info(id);
         info.correct(overlap, 1);
         before.iter().for_each(|task| info.remove_task(used(task)));
@@ -135,14 +145,15 @@ pub(crate) fn has_capacity(builder: &PlanBuilder<'_>, task: &Task) -> bool {
     for other in view.tasks_on_node(&node.id).filter(|it| it.may_run() && it.id != task.id) {
         info.add_task(used(other));
         let slot = (other.service(), other.slot);
+        // In other slots, a waiting task and its predecessors count once.
         if waits(other) && slot != (task.service(), task.slot) && slots.insert(slot) {
             info.correct(Overlap::of(builder, other), -1);
         }
     }
     let requirements = Requirements::of(&task.template, view);
-    let given = task.generic.iter().all(|unit| match unit {
+    let has_its_units = task.generic.iter().all(|unit| match unit {
         GenericResource::Named { kind, value } => may_use(task.spec(), kind, value, &info),
         GenericResource::Discrete { .. } => true,
     });
-    given && fits(&requirements, node, &info)
+    has_its_units && fits(&requirements, node, &info)
 }

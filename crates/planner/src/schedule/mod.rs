@@ -32,6 +32,7 @@ use crate::facts::sidecars::is_primary;
 use crate::fit::filter::{first_refusal, given, has_capacity as fits, unplaced};
 use crate::fit::node_info::{NodeInfo, NodeSet, Overlap, UNUSED, Use};
 use crate::fit::requirements::Requirements;
+use crate::fit::volume_rule::TaskVolumes;
 use crate::plan::builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::volumes::failover::awaited_tasks;
 use crate::volumes::placement::{has_folders, may_have_volumes};
@@ -74,14 +75,16 @@ pub(crate) fn place(
         builder.explain(task, &TaskFault::IsolationBreach { breach: breach.to_string() });
         false
     });
+    // A failover reserves room on its target node. So the tasks that already belong there are placed
+    // first, then those that fail over, and the others get what is left.
     let awaited =
         if waiting.is_empty() { BTreeMap::new() } else { awaited_tasks(builder.view, builder.now) };
     let is_awaited =
-        |it: &PendingTask| it.template.service.is_some_and(|id| awaited.contains_key(&id));
+        |task: &PendingTask| task.template.service.is_some_and(|id| awaited.contains_key(&id));
     let (failing_over, others): (Vec<_>, Vec<_>) =
         sidecars::bind(builder, waiting).into_iter().partition(is_awaited);
     let (residents, others): (Vec<_>, Vec<_>) =
-        others.into_iter().partition(|it| volumes::is_resident(builder, &awaited, it));
+        others.into_iter().partition(|task| volumes::is_resident(builder, &awaited, task));
     let mut charges =
         Charges { node_set: context.node_set, made: Vec::new(), corrected: Vec::new() };
     charges.correct_waiting(builder);
@@ -170,12 +173,29 @@ impl Charges<'_> {
             self.node_set.waiting().filter_map(|task| builder.view.task(task)).collect();
         let mut slots = BTreeSet::new();
         for task in waiting {
-            if let Some(node) =
-                task.node.filter(|node| slots.insert((task.service(), task.slot, *node)))
-            {
+            let Some(node) = task.node else { continue };
+            // The overlap covers all tasks of the slot on that node, so it is subtracted once.
+            if slots.insert((task.service(), task.slot, node)) {
                 self.correct(node, Overlap::of(builder, task), -1);
             }
         }
+    }
+
+    /// Assigns a task to a node and counts it there. Returns false if the plan does not take it.
+    fn assign(
+        &mut self,
+        builder: &mut PlanBuilder<'_>,
+        waiting: &PendingTask,
+        node: &Node,
+        generic: Vec<GenericResource>,
+        volumes: &TaskVolumes,
+        message: &str,
+    ) -> bool {
+        let is_assigned = builder.assign(waiting, node, generic.clone(), &volumes.mounts, message);
+        if is_assigned {
+            self.add(node.id, &waiting.template, generic);
+        }
+        is_assigned
     }
 
     fn correct(&mut self, node: NodeId, overlap: Overlap, sign: i64) {
@@ -208,8 +228,8 @@ fn take_over(
     let info = |node| charges.node_set.info(node).clone();
     let place = in_place::find(builder, waiting, requirements.volumes, info);
     let Some(InPlace { node, generic, overlaps: [before, after] }) = place else { return false };
-    if builder.assign(waiting, node, generic.clone(), &requirements.volumes.mounts, message) {
-        charges.add(node.id, &waiting.template, generic);
+    if charges.assign(builder, waiting, node, generic, requirements.volumes, message) {
+        // The slot's overlap with the new task replaces the one without it.
         charges.correct(node.id, before, 1);
         charges.correct(node.id, after, -1);
     }
@@ -224,23 +244,19 @@ fn confirm(
     waiting: &PendingTask,
 ) {
     let view = builder.view;
-    let template = &waiting.template;
     let volumes = requirements.volumes;
     let mut refusals = Refusals::default();
     builder.examined += 1;
     if let Some(node) = waiting.node.and_then(|node| view.node(&node)) {
         let info = charges.node_set.info(node.id);
         let refusal = first_refusal(requirements, node, info);
-        let given = given(requirements, node, info);
-        match (refusal, given) {
-            (None, Some(given)) => {
-                if builder.assign(waiting, node, given.clone(), &volumes.mounts, CONFIRMED) {
-                    charges.add(node.id, template, given);
-                }
-                return;
-            }
-            (filter, _) => refusals.count(filter.unwrap_or(Filter::Resources)),
+        if refusal.is_none()
+            && let Some(generic) = given(requirements, node, info)
+        {
+            charges.assign(builder, waiting, node, generic, volumes, CONFIRMED);
+            return;
         }
+        refusals.count(refusal.unwrap_or(Filter::Resources));
     }
     if !take_over(builder, charges, requirements, waiting, CONFIRMED) {
         let fault = sidecars::explain(view, waiting, unplaced(&volumes.rule, refusals));
@@ -262,8 +278,8 @@ fn spread(
     let avoided = failures.many(template.service, template.spec_version, builder.now);
     let leaving = leaving(tasks);
     let mut nodes = candidates(builder, charges.node_set, requirements, &avoided, &leaving);
-    let mut tasks = tasks.iter();
-    while let Some(waiting) = tasks.as_slice().first() {
+    let mut tasks = tasks.iter().peekable();
+    while let Some(&waiting) = tasks.peek() {
         let placed = nodes.place(&mut |best| {
             let node = best.node;
             let info = charges.node_set.info(node.id);

@@ -52,15 +52,21 @@ fn follow_volumes(builder: &mut PlanBuilder<'_>, primary: &Task) {
     let Some(service) = root.service().and_then(|id| view.service(&id)) else { return };
     let rule = TaskVolumes::of(view, &root.template, root.slot, &builder.bindings).rule;
     let VolumeRule::Pinned { node, problem: None, .. } = rule else { return };
-    let can_move = !root.template.global
-        && root.node != Some(node)
-        && view.node(&node).is_some_and(|node| suits(&service.spec, node));
-    if can_move && root.wanted() && !builder.touched(root.id) {
-        let desired = TaskState::Shutdown;
-        let reason = Reason::VolumeOperation;
-        let stop = Change::SetDesired { task: root.id, desired, reason };
-        builder.decide_on(root, reason, Vec::new(), vec![stop]);
+    // The task belongs to its node, or already is where the data is.
+    if root.template.global || root.node == Some(node) {
+        return;
     }
+    // Its successor could not run there.
+    if !view.node(&node).is_some_and(|node| suits(&service.spec, node)) {
+        return;
+    }
+    // The task is stopping, or this plan has already decided on it.
+    if !root.wanted() || builder.touched(root.id) {
+        return;
+    }
+    let reason = Reason::VolumeOperation;
+    let stop = Change::SetDesired { task: root.id, desired: TaskState::Shutdown, reason };
+    builder.decide_on(root, reason, Vec::new(), vec![stop]);
 }
 
 /// Places a task that has sidecars. They get their node in the next round, so their reservations and new
@@ -74,6 +80,7 @@ pub(super) fn place_primary(
     let view = builder.view;
     let before = charges.made.len();
     volumes::place(builder, charges, failures, waiting);
+    // If the task got a node, it is the next entry.
     let Some(node) = charges.made.get(before).map(|(node, ..)| *node) else { return };
     let Some(service) = waiting.template.service.and_then(|id| view.service(&id)) else { return };
     for sidecar in sidecars::family(view, service).into_iter().filter(|it| it.id != service.id) {
@@ -92,8 +99,11 @@ pub(super) fn place_primary(
 
 /// Extends the `refusal` of a sidecar's node with the reason why no other node is considered.
 pub(super) fn explain(view: &Snapshot, waiting: &PendingTask, refusal: TaskFault) -> TaskFault {
-    let node = waiting.primary.and(waiting.node).and_then(|id| view.node(&id));
-    let Some((node, primary)) = node.zip(waiting.template.spec.primary()) else { return refusal };
+    if waiting.primary.is_none() {
+        return refusal;
+    }
+    let Some(node) = waiting.node.and_then(|id| view.node(&id)) else { return refusal };
+    let Some(primary) = waiting.template.spec.primary() else { return refusal };
     TaskFault::PrimaryNodeUnsuitable {
         service: primary.to_owned(),
         node: node.description.hostname.clone(),
@@ -124,8 +134,8 @@ fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Tas
     }
     // During an update of the primary, the task that serves comes before its successor. A job takes an
     // updated one, which stays.
-    let best = live.max_by_key(|it| {
-        (!view.is_lost(it), it.slot == waiting.slot, it.desired, it.is_up_to_date(primary))
+    let best = live.max_by_key(|task| {
+        (!view.is_lost(task), task.slot == waiting.slot, task.desired, task.is_up_to_date(primary))
     });
     let on_node = waiting.node.is_some();
     let slot = (!on_node && waiting.job_iteration.is_none()).then_some(waiting.slot);

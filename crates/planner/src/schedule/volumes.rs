@@ -66,10 +66,9 @@ pub(super) fn reserve(
         }
     }
     if !awaited.is_empty() {
-        others
-            .iter()
-            .filter_map(|it| it.template.service)
-            .for_each(|it| builder.wake(it, retry_at));
+        for service in others.iter().filter_map(|task| task.template.service) {
+            builder.wake(service, retry_at);
+        }
     }
 }
 
@@ -108,10 +107,14 @@ fn apart_from_members(
     volumes: &TaskVolumes,
 ) -> Option<VolumeRule> {
     let view = builder.view;
-    let is_free =
-        waiting.node.is_none() && matches!(volumes.rule, VolumeRule::Any | VolumeRule::Group(_));
-    let service =
-        view.service(&waiting.template.service?).filter(|it| is_free && it.spec.has_members())?;
+    // The task's node is preset, or its volumes already limit the choice.
+    if waiting.node.is_some() || !matches!(volumes.rule, VolumeRule::Any | VolumeRule::Group(_)) {
+        return None;
+    }
+    let service = view.service(&waiting.template.service?)?;
+    if !service.spec.has_members() {
+        return None;
+    }
     let taken = nodes_of_others(view, service, waiting.slot, &builder.bindings);
     let requirements = Requirements::of(&waiting.template, view).with_volumes(volumes);
     let suitable = view.nodes().filter(|node| {
@@ -166,24 +169,24 @@ fn place_with_data(
     };
     let holders = volumes.mounts.first().into_iter().flat_map(|it| view.nodes_reporting(&it.name));
     let vacant: Vec<&Node> = holders.filter(is_vacant).collect();
-    for node in
-        last.map(AsRef::as_ref).into_iter().chain(vacant).filter(|node| avoided.on(node.id) == 0)
-    {
+    for node in last.map(AsRef::as_ref).into_iter().chain(vacant) {
+        // The service has failed there several times.
+        if avoided.on(node.id) > 0 {
+            continue;
+        }
         let info = charges.node_set.info(node.id);
-        match (first_refusal(requirements, node, info), given(requirements, node, info)) {
-            (None, Some(generic)) => {
-                if builder.assign(waiting, node, generic.clone(), &volumes.mounts, ASSIGNED) {
-                    charges.add(node.id, template, generic);
-                }
-                return true;
-            }
-            // The predecessor may hold what the task lacks.
-            (Some(Filter::Resources | Filter::HostPort | Filter::MaxReplicas), _)
-                if take_over(builder, charges, requirements, waiting, ASSIGNED) =>
-            {
-                return true;
-            }
-            _ => {}
+        let refusal = first_refusal(requirements, node, info);
+        if refusal.is_none()
+            && let Some(generic) = given(requirements, node, info)
+        {
+            charges.assign(builder, waiting, node, generic, volumes, ASSIGNED);
+            return true;
+        }
+        // The predecessor may hold what the task lacks.
+        let lacks_room =
+            matches!(refusal, Some(Filter::Resources | Filter::HostPort | Filter::MaxReplicas));
+        if lacks_room && take_over(builder, charges, requirements, waiting, ASSIGNED) {
+            return true;
         }
     }
     false
