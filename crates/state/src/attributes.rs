@@ -80,13 +80,15 @@ fn of_source(name: &str) -> Attribute {
 
 /// A deployer can make an update fail, whose rollback attaches the sidecar again.
 pub(crate) fn possible_primaries(sidecar: &Service) -> impl Iterator<Item = &str> {
-    let previous = sidecar.previous_spec().filter(|_| !sidecar.deployer.is_empty());
+    let previous = if sidecar.deployer.is_empty() { None } else { sidecar.previous_spec() };
     sidecar.spec.task.primary().into_iter().chain(previous.and_then(|it| it.task.primary()))
 }
 
 pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
-    let volumes = task.volumes.iter().filter(|_| task.may_run());
-    volumes.map(|volume| Attribute::Mounts(volume.mount.name.clone())).collect()
+    if !task.may_run() {
+        return Vec::new();
+    }
+    task.volumes.iter().map(|volume| Attribute::Mounts(volume.mount.name.clone())).collect()
 }
 
 pub(crate) fn of_volume(volume: &Volume) -> Vec<Attribute> {

@@ -53,26 +53,36 @@ impl Txn {
         }
         let removed_nodes = old.removed_nodes.clone();
         let mut cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
-        let before = old.repository.state;
-        let after = new.repository.state;
+        let is_repository_changed = old.repository.state != new.repository.state;
+        // The cluster was forced anew, and nodes of the old one may still write to the repository.
         if new.epoch > old.epoch {
-            if after == RepositoryState::Owned {
+            if new.repository.state == RepositoryState::Owned {
                 cluster.repository.state = RepositoryState::Forced;
             }
             self.await_volume_reports()?;
         }
-        if before != after && after == RepositoryState::Owned {
-            self.forget_refused_backups()?;
-        }
-        if before != after && after == RepositoryState::Missing {
-            self.forget_backups()?;
-            self.tables.edit_side(|side| side.backup_status = None);
-        } else if before != after {
-            // An attempt that failed under another owner must not delay the next backup.
-            self.tables
-                .edit_side(|side| side.backup_status.iter_mut().for_each(|it| it.attempt = None));
+        if is_repository_changed {
+            self.follow_repository(new.repository.state)?;
         }
         self.update(cluster, Writer::Planner)
+    }
+
+    /// Drops the records of backups that no longer hold after the repository has entered this state.
+    fn follow_repository(&mut self, state: RepositoryState) -> Result<(), Refusal> {
+        // The claim of this cluster has vanished, so its backups may have too.
+        if state == RepositoryState::Missing {
+            self.forget_backups()?;
+            self.tables.edit_side(|side| side.backup_status = None);
+            return Ok(());
+        }
+        if state == RepositoryState::Owned {
+            self.forget_refused_backups()?;
+        }
+        // An attempt that failed under another owner must not delay the next backup.
+        self.tables.edit_side(|side| {
+            side.backup_status.iter_mut().for_each(|status| status.attempt = None)
+        });
+        Ok(())
     }
 }
 

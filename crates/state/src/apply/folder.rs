@@ -19,8 +19,10 @@ impl Txn {
         known_as: &str,
     ) -> Result<bool, Refusal> {
         let tables = &self.tables;
-        let service = task.service().filter(|_| HostFolder::is_in(&task.template));
-        let Some(service) = service.and_then(|id| tables.services.get(&id)) else {
+        if !HostFolder::is_in(&task.template) {
+            return Ok(false);
+        }
+        let Some(service) = task.service().and_then(|id| tables.services.get(&id)) else {
             return Ok(false);
         };
         let is_here = |tie: &FolderTie| tables.tied_node(tie).is_some_and(|it| it.id == node);
@@ -39,19 +41,31 @@ impl Txn {
                 tie.service, tie.node
             ));
         }
-        let is_shared = |it: &&FolderTie| is_here(it) && user.shared(&it.folders).is_some();
+        // A service without a tie follows one of its stack that has a common folder on this node.
+        let is_shared = |tie: &&FolderTie| is_here(tie) && user.shared(&tie.folders).is_some();
         let followed = own.or_else(|| tables.folder_ties(user.stack).iter().find(is_shared));
         let recorded = followed.map_or(node, |it| it.node);
         let mut tie = user.tie(recorded, &self.need::<Node>(node)?.description.hostname);
-        let earlier = own.into_iter().flat_map(|it| &it.folders);
-        let earlier = earlier.filter(|it| it.is_writable && !user.folders.contains(it));
-        tie.folders.extend(earlier.take(MAX_EARLIER).cloned());
-        tie.known_as = own.map(|it| it.known_as.clone()).unwrap_or_default();
-        for folder in user.folders.iter().filter(|it| it.is_writable && !known_as.is_empty()) {
-            tie.known_as.insert(folder.path.clone(), known_as.to_owned());
+        if let Some(own) = own {
+            // The folders that earlier specs wrote to are still on that node.
+            let earlier = own
+                .folders
+                .iter()
+                .filter(|folder| folder.is_writable && !user.folders.contains(folder));
+            tie.folders.extend(earlier.take(MAX_EARLIER).cloned());
         }
-        tie.known_as.retain(|path, _| tie.folders.iter().any(|it| it.path == *path));
-        if own.map_or(user.needs_tie, |own| *own != tie) {
+        tie.known_as = own.map(|own| own.known_as.clone()).unwrap_or_default();
+        if !known_as.is_empty() {
+            for folder in user.folders.iter().filter(|folder| folder.is_writable) {
+                tie.known_as.insert(folder.path.clone(), known_as.to_owned());
+            }
+        }
+        tie.known_as.retain(|path, _| tie.folders.iter().any(|folder| folder.path == *path));
+        let must_record = match own {
+            Some(own) => *own != tie,
+            None => user.needs_tie,
+        };
+        if must_record {
             self.set_folder_tie(&tie)?;
         }
         Ok(recorded != node)

@@ -9,7 +9,7 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::service_of;
-use swarm_types::{Object, Refusal, Service};
+use swarm_types::{Object, Refusal, Service, ServiceId};
 
 use super::{Txn, invalid};
 use crate::host_access::{Exposed, name, settings, volumes};
@@ -20,8 +20,12 @@ impl Txn {
         let program = |spec: &ServiceSpec| {
             Some(ContainerSpec { pull: Default::default(), ..spec.task.container()?.clone() })
         };
-        let deployer = self.deployer.as_ref().filter(|_| program(&old.spec) != program(new));
-        deployer.unwrap_or(&old.deployer).clone()
+        if let Some(deployer) = &self.deployer
+            && program(&old.spec) != program(new)
+        {
+            return deployer.clone();
+        }
+        old.deployer.clone()
     }
 
     /// Checks the result of a group, whose events begin at `first`.
@@ -29,37 +33,59 @@ impl Txn {
         let mut checked = BTreeSet::new();
         for event in self.events.iter().skip(first) {
             let Some(Object::Service(new)) = event.after() else { continue };
-            let (old, had_deployer) = match event.before() {
-                Some(Object::Service(old)) => (Some(&old.spec), !old.deployer.is_empty()),
-                _ => (None, false),
+            let old: Option<&Service> = match event.before() {
+                Some(Object::Service(old)) => Some(old),
+                _ => None,
             };
-            if old.is_none_or(|old| old.annotations.stack() != new.spec.annotations.stack()) {
-                self.need_no_foreign_sidecar(new)?;
+            self.check_service_access(old, new, &mut checked)?;
+        }
+        Ok(())
+    }
+
+    /// Checks one write of a service. `checked` are the services whose families this group has checked.
+    fn check_service_access(
+        &self,
+        old: Option<&Service>,
+        new: &Service,
+        checked: &mut BTreeSet<ServiceId>,
+    ) -> Result<(), Refusal> {
+        let old_spec = old.map(|old| &old.spec);
+        // The service is new in its stack.
+        if old_spec.is_none_or(|old| old.annotations.stack() != new.spec.annotations.stack()) {
+            self.need_no_foreign_sidecar(new)?;
+        }
+        let is_known =
+            |mount: &Mount| old_spec.is_some_and(|old| volumes(old).any(|known| known == mount));
+        let added = Vec::from_iter(volumes(&new.spec).filter(|mount| !is_known(mount)));
+        // An admin adds volumes to a deployer's service. The gate has a better message for a deployer's
+        // own request.
+        if !new.deployer.is_empty() && self.deployer.is_none() {
+            let mut users =
+                added.iter().flat_map(|mount| self.tables.services_mounting(&mount.source));
+            users.try_for_each(|user| self.need_no_deployer(user))?;
+        }
+        let joins_another = old_spec.and_then(joined) != joined(&new.spec);
+        let access = settings(&new.spec);
+        if !access.is_empty() {
+            // A service with host access is checked when it gets more of it, or new ways to be reached.
+            let known = old_spec.map(settings).unwrap_or_default();
+            let gains_access = access.iter().any(|setting| !known.contains(setting));
+            if gains_access || joins_another || !added.is_empty() {
+                self.need_no_deployer(new)?;
             }
-            let joins = old.and_then(joined) != joined(&new.spec);
-            let is_known =
-                |mount: &&Mount| old.is_some_and(|old| volumes(old).any(|it| it == *mount));
-            let added = Vec::from_iter(volumes(&new.spec).filter(|it| !is_known(it)));
-            // The gate has a better message for a deployer's own request.
-            if !new.deployer.is_empty() && self.deployer.is_none() {
-                let mut users =
-                    added.iter().flat_map(|it| self.tables.services_mounting(&it.source));
-                users.try_for_each(|it| self.need_no_deployer(it))?;
-            }
-            let access = settings(&new.spec);
-            if !access.is_empty() {
-                let known = old.map(settings).unwrap_or_default();
-                if joins || !added.is_empty() || access.iter().any(|it| !known.contains(it)) {
-                    self.need_no_deployer(new)?;
-                }
-            } else if !checked.contains(&new.id)
-                && (joins && joined(&new.spec).is_some()
-                    || !had_deployer && !new.deployer.is_empty())
-            {
-                for other in self.tables.family(new) {
-                    checked.insert(other.id);
-                    self.need_no_deployer(other)?;
-                }
+            return Ok(());
+        }
+        if checked.contains(&new.id) {
+            return Ok(());
+        }
+        // A service without host access can still lead a deployer to a member of its family that has it.
+        let enters_family = joins_another && joined(&new.spec).is_some();
+        let gets_deployer =
+            !new.deployer.is_empty() && old.is_none_or(|old| old.deployer.is_empty());
+        if enters_family || gets_deployer {
+            for member in self.tables.family(new) {
+                checked.insert(member.id);
+                self.need_no_deployer(member)?;
             }
         }
         Ok(())
@@ -116,12 +142,12 @@ impl Txn {
         let running =
             all.filter(|it| it.status.state.is_active() && it.meta.spec_version != self.index);
         for entry in running.flat_map(|it| &it.services) {
-            let pruned = entry
-                .before
-                .as_ref()
-                .filter(|_| entry.spec.is_none() && !entry.deployer.is_empty());
-            if pruned.is_some_and(|spec| family.iter().any(|it| spec.task.is_sidecar_of(name(it))))
-            {
+            // The deployment keeps the service, or no deployer has changed it.
+            if entry.spec.is_some() || entry.deployer.is_empty() {
+                continue;
+            }
+            let Some(pruned) = &entry.before else { continue };
+            if family.iter().any(|member| pruned.task.is_sidecar_of(name(member))) {
                 return invalid(format!(
                     "a deployer would get host access: a rollback can restore the sidecar {} (by {}); wait \
                      until the deployment of its stack has ended",

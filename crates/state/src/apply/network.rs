@@ -72,8 +72,11 @@ impl Txn {
     /// Two allocators that do not know of each other must not hand out one subnet twice.
     fn need_own_subnets(&self, id: NetworkId, ipam: &[IpamConfig]) -> Result<(), Refusal> {
         for (other, network) in &self.tables.networks {
+            if *other == id {
+                continue;
+            }
             let taken = ipam.iter().find(|our| network.ipam.iter().any(|it| it.overlaps(our)));
-            if let Some(config) = taken.filter(|_| *other != id) {
+            if let Some(config) = taken {
                 let name = &network.spec.annotations.name;
                 let subnet = config.subnet;
                 return invalid(format!("subnet {subnet} overlaps with that of network {name}"));

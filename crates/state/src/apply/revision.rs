@@ -24,8 +24,11 @@ impl Txn {
         let current = old.current_revision();
         let number = current.map_or(1, |it| it.number.saturating_add(1));
         let is_new_image = current.is_none_or(|it| it.spec.image() != spec.image());
-        let mut earlier = old.revisions.iter().filter(|_| kind == RevisionKind::Rollback);
-        let restored = earlier.rfind(|it| old.is_same_release(&it.spec, spec));
+        let restored = if kind == RevisionKind::Rollback {
+            old.revisions.iter().rfind(|earlier| old.is_same_release(&earlier.spec, spec))
+        } else {
+            None
+        };
         Revision {
             number,
             kind,
@@ -60,7 +63,10 @@ impl Txn {
         let is_ordered = revision.image_order != service.order_of(revision.spec.image());
         service.spec = ServiceSpec::clone(&revision.spec);
         service.meta.spec_version = revision.spec_version;
-        if let Some(replaced) = service.revisions.last_mut().filter(|_| !service.is_awaited) {
+        // The kind of an awaited service is not its own, so a rollback must not restore it.
+        if !service.is_awaited
+            && let Some(replaced) = service.revisions.last_mut()
+        {
             replaced.service_kind = service.kind;
         }
         service.revisions.push(revision);

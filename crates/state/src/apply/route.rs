@@ -71,9 +71,12 @@ impl Tables {
         if let Some(route) = routes.first() {
             self.need_proxy_ports(&route.host, Some(id))?;
         }
+        if name == proxy::NAME {
+            return Ok(());
+        }
         let mut ports = spec.endpoint.ports.iter().filter(|it| it.protocol == Protocol::Tcp);
         let port = ports.find(|it| PROXY_PORTS.contains(&it.published));
-        let Some(port) = port.filter(|_| name != proxy::NAME) else { return Ok(()) };
+        let Some(port) = port else { return Ok(()) };
         let others = self.routes(None).filter(|(it, _)| it.id != id).map(|(_, route)| route);
         let host = routes.into_iter().chain(others).next().map(|route| route.host);
         let Some(host) = host.or_else(|| self.ui_host().filter(|it| !it.is_internal())) else {

@@ -82,7 +82,7 @@ impl Txn {
             let keeps_scale = kind == RevisionKind::Adjustment
                 && revision.scales
                 && target.spec.mode == old.spec.mode;
-            if let Some(target) = rollback_target_mut(&mut service).filter(|_| keeps_scale) {
+            if keeps_scale && let Some(target) = rollback_target_mut(&mut service) {
                 Arc::make_mut(&mut target.spec).mode = spec.mode;
             }
         }
@@ -131,12 +131,12 @@ impl Txn {
         };
         let waits =
             spec.is_scheduled() || !is_forced && (old.spec.is_scheduled() || is_same_work());
-        let Some(same) = self.same_run(old, spec).filter(|_| waits) else {
-            let last_run = old.job.and_then(|job| job.last_run);
-            let unscheduled = JobStatus { last_run, ..JobStatus::default() };
-            return spec.mode.is_job().then(|| self.new_run(iteration, unscheduled));
-        };
-        Some(if is_forced { self.new_run(iteration, same) } else { same })
+        if waits && let Some(same) = self.same_run(old, spec) {
+            return Some(if is_forced { self.new_run(iteration, same) } else { same });
+        }
+        let last_run = old.job.and_then(|job| job.last_run);
+        let unscheduled = JobStatus { last_run, ..JobStatus::default() };
+        spec.mode.is_job().then(|| self.new_run(iteration, unscheduled))
     }
 
     /// The status of a job that gets `spec` without an order to run.

@@ -7,6 +7,21 @@ use swarm_types::{Node, NodeId, OpenSession, Refusal, SessionId};
 
 use super::{Txn, Writer, invalid};
 
+/// Whether a node that opens a session comes back from an absence that its tasks did not outlast.
+fn is_return(node: &Node, open: &OpenSession) -> bool {
+    // The managers had given the node up.
+    if node.status.state == NodeState::Down {
+        return true;
+    }
+    // The node announced the shutdown of its host, and this is not the session in which it did so.
+    let is_new_session = node.session.as_ref().is_none_or(|present| present.id != open.session);
+    if node.status.host_stops && is_new_session {
+        return true;
+    }
+    // The host has rebooted before the managers noticed.
+    node.session.as_ref().is_some_and(|present| present.boot_id != open.boot_id)
+}
+
 impl Txn {
     /// A repeated request for the present session updates only the node's description. It does not
     /// cancel the notice that the node will stop.
@@ -26,27 +41,28 @@ impl Txn {
             opened_at,
         };
         let is_present = node.session.as_ref().is_some_and(|present| present.id == open.session);
-        let before = match node.status.state {
+        let kept = match node.status.state {
             NodeState::Ready | NodeState::Disconnected if is_present => node.status.clone(),
             _ => NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         };
-        let was_away =
-            node.status.state == NodeState::Down || node.status.host_stops && !is_present;
-        let has_rebooted = node.session.as_ref().is_some_and(|it| it.boot_id != open.boot_id);
-        let returns = (was_away || has_rebooted) && self.level > 1;
+        let returned_at = if self.level > 1 && is_return(&node, open) {
+            Some(self.at)
+        } else {
+            node.status.returned_at
+        };
         let status = NodeStatus {
-            returned_at: returns.then_some(self.at).or(node.status.returned_at),
+            returned_at,
             activated_at: node.status.activated_at,
             addr: open.addr.clone(),
             hostname_taken: self.is_hostname_taken(&node, open)?,
-            ..before
+            ..kept
         };
-        let before = node.description;
+        let old_hostname = node.description.hostname;
         let description = (*open.description).clone();
-        let is_renamed = !before.hostname.eq_ignore_ascii_case(&description.hostname);
+        let is_renamed = !old_hostname.eq_ignore_ascii_case(&description.hostname);
         let node = Node { session: Some(session), status, description, ..node };
         self.update_and_activate(node, Writer::Report)?;
-        if is_renamed { self.pass_on_hostname(&before.hostname) } else { Ok(()) }
+        if is_renamed { self.pass_on_hostname(&old_hostname) } else { Ok(()) }
     }
 
     /// Host names go to whichever machine reports them next.
@@ -86,7 +102,7 @@ impl Txn {
         }
         let mut node = Node::clone(node);
         node.status.state = NodeState::Down;
-        node.status.down_at = Some(self.at).filter(|_| self.level > 1);
+        node.status.down_at = (self.level > 1).then_some(self.at);
         node.status.fault = Some(fault.clone());
         self.update(node, Writer::Planner)?;
         // A former primary must get no traffic when its node returns.

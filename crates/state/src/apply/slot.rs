@@ -64,7 +64,7 @@ impl Txn {
         template: &Template,
     ) -> Result<(), Refusal> {
         let newest = if template.global {
-            let Some(node) = new.node.filter(|_| new.slot == 0) else {
+            let CreateTask { slot: 0, node: Some(node), .. } = *new else {
                 return invalid("a task of a global service needs slot 0 and a node");
             };
             self.tables.on_node(node, Some(service)).last()

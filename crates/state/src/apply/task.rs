@@ -161,28 +161,17 @@ impl Txn {
 
     /// A report without news is not an error. Agents repeat all reports in every new session.
     fn observe_task(&mut self, observed: &ObserveTask) -> Result<(), Refusal> {
-        let ObserveTask { task: id, node, session, status } = observed;
+        let ObserveTask { task: id, node, status, .. } = observed;
         let mut task = Task::clone(self.task(*id)?);
-        if task.node != Some(*node) {
-            return invalid(format!("task {id} is not on node {node}"));
-        }
-        let present = self.need::<Node>(*node)?.session.as_ref().map(|it| it.id);
-        if present != Some(*session) {
-            return Err(Refusal::Superseded(*session));
-        }
-        let found = task.status.state;
-        if found < TaskState::Assigned {
-            return invalid(format!("task {id} is not assigned yet"));
-        }
-        if matches!(status.state, TaskState::Remove | TaskState::Orphaned) {
-            return invalid(format!("a node cannot report a task as {}", status.state));
-        }
+        self.check_report(&task, observed)?;
         if !status.supersedes(&task.status) {
             return Ok(());
         }
         // The task may have earned its verdict before this report, while no leader asked for it.
         self.judge_as_of(&mut task, self.at.before(Duration::from_nanos(1)));
-        let is_new_process = found < TaskState::Running || status.restarts > task.status.restarts;
+        // The container has started for the first time, or its node has restarted it.
+        let is_new_process =
+            task.status.state < TaskState::Running || status.restarts > task.status.restarts;
         if is_new_process && status.state == TaskState::Running {
             task.ran_at = self.at;
             if task.needs_folders {
@@ -193,9 +182,31 @@ impl Txn {
         let service = task.service();
         task.status = self.stamped(status, &task.status);
         self.judge(&mut task);
-        let promoted = service.filter(|_| task.passes_readiness() && !was_ready);
+        let has_become_ready = task.passes_readiness() && !was_ready;
         self.rewrite(task, Writer::Report)?;
-        promoted.map_or(Ok(()), |service| self.revoke_stale_readiness(service, *id))
+        if has_become_ready && let Some(service) = service {
+            self.revoke_stale_readiness(service, *id)?;
+        }
+        Ok(())
+    }
+
+    /// Refuses a report unless the task's node sends it in its present session, with a state that nodes set.
+    fn check_report(&self, task: &Task, observed: &ObserveTask) -> Result<(), Refusal> {
+        let ObserveTask { task: id, node, session, status } = observed;
+        if task.node != Some(*node) {
+            return invalid(format!("task {id} is not on node {node}"));
+        }
+        let present = self.need::<Node>(*node)?.session.as_ref().map(|it| it.id);
+        if present != Some(*session) {
+            return Err(Refusal::Superseded(*session));
+        }
+        if task.status.state < TaskState::Assigned {
+            return invalid(format!("task {id} is not assigned yet"));
+        }
+        if matches!(status.state, TaskState::Remove | TaskState::Orphaned) {
+            return invalid(format!("a node cannot report a task as {}", status.state));
+        }
+        Ok(())
     }
 
     fn unassigned(&self, id: TaskId) -> Result<&Arc<Task>, Refusal> {

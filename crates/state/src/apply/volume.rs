@@ -79,8 +79,9 @@ impl Txn {
         mounts: &[VolumeMount],
     ) -> Result<(), Refusal> {
         let task = Arc::clone(self.task(id)?);
-        let Some(node) = task.node.filter(|_| task.may_run() && task.wanted()) else {
-            return invalid(format!("task {id} is not about to run on a node"));
+        let node = match task.node {
+            Some(node) if task.may_run() && task.wanted() => node,
+            _ => return invalid(format!("task {id} is not about to run on a node")),
         };
         let is_new = |mount: &&VolumeMount| task.volumes.iter().all(|it| it.mount != **mount);
         let new: Vec<VolumeMount> = mounts.iter().filter(is_new).cloned().collect();
@@ -150,7 +151,7 @@ impl Txn {
         let is_current = |mark: &_| volume.required_copy().is_some_and(|it| it.accepts(mark));
         let Some(mark) = mark.filter(is_current) else { return Ok(()) };
         let copy = CurrentCopy::Recorded { id: mark.id, revision: mark.revision };
-        let guarded = reported.filter(|_| !volume.policy().is_shared);
+        let guarded = if volume.policy().is_shared { None } else { reported };
         let mut images = guarded.map(|it| it.images.clone()).unwrap_or_default();
         inherit(&mut images, &volume.images);
         if copy == volume.copy && images == volume.images {
@@ -187,7 +188,7 @@ impl Txn {
         if old.scope == scope {
             return Ok(());
         }
-        let node = node.filter(|_| scope == VolumeScope::Single);
+        let node = if scope == VolumeScope::Single { node } else { None };
         let copy = node.map_or(CurrentCopy::Initial, |_| CurrentCopy::Adopted(old.name().into()));
         let volume = Volume { scope, ..self.next_generation(&old, node, copy)? };
         self.update_required_copies(&old, &volume)?;

@@ -57,8 +57,10 @@ impl Txn {
         if history != volume.policy().history {
             // Also for the scope `per-node`, which takes no snapshots but still has the earlier ones.
             let in_force = volume.policy().history.max(volume.activity.min_history);
-            let shortened = in_force.filter(|it| Some(*it) > history);
-            volume.activity.min_history = shortened.filter(|_| !is_by_admin);
+            // Only an admin can shorten the history. For all others, the longer period stays in force.
+            let is_shortened = in_force > history;
+            volume.activity.min_history =
+                if is_shortened && !is_by_admin { in_force } else { None };
         }
         if history.is_some() && volume.history().is_none() {
             // Earlier releases have started, so it is too late for their restore points.
@@ -80,7 +82,10 @@ impl Txn {
         if is_by_admin && volume.policy().retention != old_retention {
             self.reset_min_retention(&volume)?;
         }
-        let tasks = self.tables.tasks_mounting(volume.name()).filter(|_| changes_guards);
+        if !changes_guards {
+            return Ok(());
+        }
+        let tasks = self.tables.tasks_mounting(volume.name());
         let services: BTreeSet<_> = tasks.filter_map(|task| task.service()).collect();
         services.into_iter().try_for_each(|service| self.renew_image_guards(service))
     }

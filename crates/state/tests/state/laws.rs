@@ -39,7 +39,7 @@ fn change(world: &mut World, die: u8) -> Option<Change> {
         3 if die > 200 => Change::RemoveService(a_service()?),
         3..=5 => {
             let mut task = world.new_task(a_service()?, u64::from(die / 64));
-            task.node = a_node().filter(|_| die > 128).map(|it| it.id);
+            task.node = if die > 128 { a_node().map(|it| it.id) } else { None };
             Change::CreateTask(Box::new(task))
         }
         6 | 7 => assign(a_task()?.id, a_node()?.id),
