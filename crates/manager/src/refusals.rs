@@ -192,9 +192,10 @@ async fn callers_are_judged_before_their_message_is_read() {
         for &(service, whom, methods) in CALLS {
             // `Ca` and `Managers` only accept small messages, and their content decides about
             // access.
-            let judged = !matches!(service, "Ca" | "Managers");
-            let refusal = (caller.refusal)(whom).filter(|_| judged);
-            let Some(refusal) = refusal.filter(|_| whom != For::ItsOwnSocket) else { continue };
+            if matches!(service, "Ca" | "Managers") || whom == For::ItsOwnSocket {
+                continue;
+            }
+            let Some(refusal) = (caller.refusal)(whom) else { continue };
             for method in methods {
                 let path = format!("/swarm.v1.{service}/{method}");
                 let code = call_without_end(&caller.channel, &path).await;

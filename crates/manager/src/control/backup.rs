@@ -158,7 +158,10 @@ pub(super) async fn check_settings(
     new: Option<&BackupConfig>,
 ) -> Result<(), Status> {
     let old = cluster(snapshot)?;
-    let Some(new) = new.filter(|_| new != old.spec.backup.as_ref()) else { return Ok(()) };
+    if new == old.spec.backup.as_ref() {
+        return Ok(());
+    }
+    let Some(new) = new else { return Ok(()) };
     probe(&root_of(snapshot, new).map_err(|it| invalid(it.with_advice()))?).await.map_err(invalid)
 }
 

@@ -203,14 +203,15 @@ impl Control {
         if !request.stack.is_empty() && request.revision == 0 {
             self.add_lost_images(snapshot, &mut views).await;
         }
-        let mut services = listed.iter().flat_map(|it| &it.services).filter_map(|entry| {
-            snapshot.service_by_name(&entry.name).filter(|_| entry.action != DeployAction::Keep)
-        });
+        let entries = listed.iter().flat_map(|it| &it.services);
+        let changed = entries.filter(|entry| entry.action != DeployAction::Keep);
+        let mut services = changed.filter_map(|entry| snapshot.service_by_name(&entry.name));
         let networks_applied = request.revision != 0
             && services.all(|service| self.networks_applied(snapshot, service));
-        let stage = match listed.first().filter(|_| networks_applied) {
-            Some(deployment) => release_stage(snapshot, deployment, Timestamp::now()),
-            None => ReleaseStage::Pending,
+        let stage = if networks_applied && let Some(deployment) = listed.first() {
+            release_stage(snapshot, deployment, Timestamp::now())
+        } else {
+            ReleaseStage::Pending
         };
         Ok(v1::ListDeploymentsResponse {
             networks_applied,

@@ -91,9 +91,12 @@ impl PageSessions {
             Principal::User(id) => {
                 let snapshot = self.0.raft.snapshot();
                 let user = users::active(&snapshot, id, now)?;
+                if user.oidc.is_some() {
+                    return Err(no_person(caller));
+                }
                 // The key of a CI job lasts minutes, and a session would outlast it.
                 let key = user.keys.iter().find(|key| key.expires_at.is_none());
-                let key = key.filter(|_| user.oidc.is_none()).ok_or_else(|| no_person(caller))?;
+                let key = key.ok_or_else(|| no_person(caller))?;
                 link.user = Some(id);
                 link.key = key.fingerprint.clone();
             }

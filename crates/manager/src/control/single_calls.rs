@@ -42,6 +42,7 @@ pub(super) fn rollback_target(
         if spec.annotations.stack() != stack {
             continue;
         }
+        // The changelog is read backwards, and this call belongs to an earlier deploy.
         if later.is_some_and(|later| !change.is_same_command(&later.origin, later.at)) {
             break;
         }
@@ -49,6 +50,7 @@ pub(super) fn rollback_target(
         if change.merged > 0 {
             return Err(incomplete(stack));
         }
+        // Scaling or a restart after the last deploy is no deploy of its own.
         if later.is_none() && !is_release(before.as_ref(), after.as_ref()) {
             continue;
         }
@@ -59,17 +61,37 @@ pub(super) fn rollback_target(
         let keeps_scale = present != after.map(|spec| spec.mode);
         specs.entry(name).or_insert(EarlierSpec { spec: None, keeps_scale }).spec = before;
     }
-    for (index, at) in forgotten_changes(view, &changelog, stack) {
-        let is_before_deploy = later
+    if has_forgotten_part(view, &changelog, stack, since, later) {
+        return Err(incomplete(stack));
+    }
+    // No single call has deployed the stack since its last deployment.
+    if later.is_none() {
+        return Ok(None);
+    }
+    // A deploy that created all services of the stack leaves nothing to return to.
+    let mut services = view.services().filter(|service| service.spec.annotations.stack() == stack);
+    let existed = specs.values().any(|earlier| earlier.spec.is_some())
+        || services.any(|service| !specs.contains_key(&service.spec.annotations.name));
+    Ok(existed.then_some(RollbackTarget::Specs(specs, versions)))
+}
+
+/// Whether the changelog has dropped a change after the log index `since` that may belong to the last deploy.
+/// `first` is the first known change of that deploy.
+fn has_forgotten_part(
+    view: &Snapshot,
+    changelog: &[ChangelogEntry<'_>],
+    stack: &str,
+    since: u64,
+    first: Option<&PastChange>,
+) -> bool {
+    for (index, at) in forgotten_changes(view, changelog, stack) {
+        let is_before_deploy = first
             .is_some_and(|first| index < first.index && first.at.since(at) > PastChange::MAX_PAUSE);
         if index > since && !is_before_deploy {
-            return Err(incomplete(stack));
+            return true;
         }
     }
-    let mut services = view.services().filter(|it| it.spec.annotations.stack() == stack);
-    let existed = specs.values().any(|it| it.spec.is_some())
-        || services.any(|it| !specs.contains_key(&it.spec.annotations.name));
-    Ok((later.is_some() && existed).then_some(RollbackTarget::Specs(specs, versions)))
+    false
 }
 
 fn incomplete(stack: &str) -> Status {

@@ -49,15 +49,17 @@ impl Control {
             let is_global = |name: &String| {
                 snapshot.service_by_name(name).is_some_and(|it| it.spec.mode.is_global())
             };
-            if let Some(service) = services.find(is_global).filter(|_| scope == VolumeScope::Single)
+            if scope == VolumeScope::Single
+                && let Some(service) = services.find(is_global)
             {
                 return Err(format!(
                     "volume {} needs a copy on each node: the global service {service} mounts it",
                     volume.name()
                 ));
             }
-            let option = copy_option(&volume.annotations.labels);
-            if let Some(key) = option.filter(|_| scope == VolumeScope::PerNode) {
+            if scope == VolumeScope::PerNode
+                && let Some(key) = copy_option(&volume.annotations.labels)
+            {
                 return Err(format!(
                     "label {key} needs the scope single: run `swarm volume update --label-rm {key} \
                      {}` first",

@@ -114,12 +114,10 @@ impl Sent {
         let (changed, gone) = self.differences(snapshot, node, changes);
         self.note_payloads(snapshot, node, changes);
         let payloads = self.payloads.next(snapshot);
-        let volume_jobs = (changes.all || changes.volumes)
-            .then(|| volume_jobs::of_node(snapshot, node))
-            .filter(|jobs| *jobs != self.volume_jobs)
-            .inspect(|jobs| self.volume_jobs.clone_from(jobs));
+        let volume_jobs = self.next_volume_jobs(snapshot, node, changes);
         let has_no_dependencies =
             networks.is_empty() && payloads.is_empty() && volume_jobs.is_none();
+        // The first message is sent even if it is empty, because it is the complete list.
         if !first && changed.is_empty() && gone.is_empty() && has_no_dependencies {
             return None;
         }
@@ -136,14 +134,18 @@ impl Sent {
         let removed = gone.iter().map(|task| Update::Removed(field::put_id(*task)));
         let unused =
             networks.removed.into_iter().map(|id| Update::NetworkRemoved(field::put_id(id)));
-        let keys = networks.keys.into_iter().map(Update::NetworkKeys);
-        let keys = keys.chain(networks.proxy.map(Update::Proxy));
-        let networks = keys.chain(networks.updates.into_iter().map(Update::Network));
-        let tasks = tasks.into_iter().map(Update::Task);
-        let updates = (networks.chain(payloads.sent))
-            .chain(tasks)
+        // What a task needs arrives before the task, and is removed after it.
+        let updates = networks
+            .keys
+            .into_iter()
+            .map(Update::NetworkKeys)
+            .chain(networks.proxy.map(Update::Proxy))
+            .chain(networks.updates.into_iter().map(Update::Network))
+            .chain(payloads.sent)
+            .chain(tasks.into_iter().map(Update::Task))
             .chain(removed)
-            .chain(unused.chain(payloads.removed));
+            .chain(unused)
+            .chain(payloads.removed);
         Some(v1::AssignmentsMessage {
             kind: if first { Kind::Complete } else { Kind::Incremental }.into(),
             epoch: snapshot.cluster().map_or(0, |cluster| cluster.epoch),
@@ -154,6 +156,24 @@ impl Sent {
             updates: updates.map(|it| v1::AssignmentUpdate { update: Some(it) }).collect(),
             volume_jobs,
         })
+    }
+
+    /// The node's volume jobs, which then count as sent; `None` if it already has them.
+    fn next_volume_jobs(
+        &mut self,
+        snapshot: &Snapshot,
+        node: NodeId,
+        changes: &ChangeSet,
+    ) -> Option<v1::VolumeJobs> {
+        if !changes.all && !changes.volumes {
+            return None;
+        }
+        let jobs = volume_jobs::of_node(snapshot, node);
+        if jobs == self.volume_jobs {
+            return None;
+        }
+        self.volume_jobs.clone_from(&jobs);
+        Some(jobs)
     }
 
     fn note_payloads(&mut self, snapshot: &Snapshot, node: NodeId, changes: &ChangeSet) {

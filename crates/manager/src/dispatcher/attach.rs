@@ -164,11 +164,9 @@ fn spec(snapshot: &Snapshot, request: v1::AttachNetworkRequest) -> Result<TaskSp
     let v1::AttachNetworkRequest { container, network, aliases, address, ipv6_address, .. } =
         request;
     let network = attachable(snapshot, &network)?;
-    let is_name = |name: &String| {
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-        (1..=253).contains(&name.len()) && name.bytes().all(plain)
-    };
-    if !is_name(&container) || aliases.len() > MAX_ALIASES || !aliases.iter().all(is_name) {
+    let has_valid_aliases =
+        aliases.len() <= MAX_ALIASES && aliases.iter().all(|alias| is_container_name(alias));
+    if !is_container_name(&container) || !has_valid_aliases {
         return Err(bad(&format!(
             "a container name must have 1 to 253 of the characters a-z, A-Z, 0-9, _, . and -, and \
              a container can have at most {MAX_ALIASES} aliases"
@@ -191,6 +189,11 @@ fn spec(snapshot: &Snapshot, request: v1::AttachNetworkRequest) -> Result<TaskSp
         networks: vec![wanted],
         ..TaskSpec::default()
     })
+}
+
+fn is_container_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+    (1..=253).contains(&name.len()) && name.bytes().all(is_plain)
 }
 
 /// The network with that name or id. Nodes may only attach containers to networks for which a user

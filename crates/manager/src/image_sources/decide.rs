@@ -77,7 +77,10 @@ pub(super) fn grant(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> Opti
     if !tasks(snapshot, node, &image).is_empty() || follows_volume() {
         return Some(Grant::Runs);
     }
-    let uses = swarm_planner::image_uses(snapshot).remove(&image).filter(|_| is_pinned)?;
+    if !is_pinned {
+        return None;
+    }
+    let uses = swarm_planner::image_uses(snapshot).remove(&image)?;
     let may_keep = |is_loaded| {
         let pools = uses.iter().map(|it| placement::pool(snapshot, &image, it, reader, is_loaded));
         pools.flat_map(|pool| pool.into_iter().take(placement::MAX_KEEPERS)).any(|it| it == node)
@@ -126,7 +129,10 @@ pub(super) fn likely_holders(snapshot: &Snapshot, image: &str) -> Option<BTreeSe
     for service in snapshot.services().filter(|it| is_named(it.spec.image(), image)) {
         for task in snapshot.tasks_of_service(&service.id) {
             let has_it = task.spec().container().is_some_and(|it| it.image == service.spec.image());
-            let Some(node) = task.node.filter(|_| has_it && task.wanted()) else { continue };
+            if !has_it || !task.wanted() {
+                continue;
+            }
+            let Some(node) = task.node else { continue };
             match task.status.state {
                 TaskState::Running => running.push((task.meta.created_at, task.id, node)),
                 state if state <= TaskState::Preparing => {
@@ -169,7 +175,10 @@ pub(super) fn locate(
     let is_pinned = image.digest().is_some();
     let offer = |source: &Holder| {
         let Holder { node: id, image: held } = source;
-        let holder = snapshot.node(id).filter(|_| can_send(snapshot, source, node, is_pinned))?;
+        let holder = snapshot.node(id)?;
+        if !can_send(snapshot, source, node, is_pinned) {
+            return None;
+        }
         Some((
             rank(node.as_str(), *id),
             v1::ImageHolder {

@@ -75,7 +75,10 @@ impl Keepers {
             let mut holders = answered.clone();
             // A late answer does not mean that the image is gone. If another holder answers, the late
             // node does not count as a copy, because its containerd may be broken.
-            if let Some(earlier) = self.images.remove(&image).filter(|_| holders.is_empty()) {
+            let earlier = self.images.remove(&image);
+            if holders.is_empty()
+                && let Some(earlier) = earlier
+            {
                 holders.extend(earlier.holders.into_iter().filter(|it| is_late(it.node)));
             }
             let uses = uses.get(&image).map_or(&[][..], Vec::as_slice);

@@ -77,10 +77,15 @@ pub(super) fn missing_copies(
                 BTreeSet::from_iter(serving.filter(|it| is_alike(snapshot, like.id, *it)));
             // Only the first copy of a platform comes from the registry, and only its node gets the login.
             let must_pull = sources.is_empty();
-            if must_pull && (is_loaded || user.urgency != Urgency::Active) {
+            // No registry has an image that was built or loaded.
+            if must_pull && is_loaded {
                 continue;
             }
-            let login = user.spec.task.container().filter(|_| must_pull);
+            // Only the image of an active service is worth a pull.
+            if must_pull && user.urgency != Urgency::Active {
+                continue;
+            }
+            let login = if must_pull { user.spec.task.container() } else { None };
             let wanted = v1::KeptImage {
                 image: image.to_owned(),
                 owner: user.owner.clone(),
@@ -89,16 +94,21 @@ pub(super) fn missing_copies(
             let fails = |node| {
                 !survey.responsive.contains(&node) || survey.failure(node, &wanted).is_some()
             };
-            let is_planned =
-                |node| missing.iter().any(|it| it.0 == node && it.1.owner == user.owner);
+            let is_planned = |node| {
+                missing.iter().any(|(keeper, kept)| *keeper == node && kept.owner == user.owner)
+            };
             let pool = pool(snapshot, image, user, like, is_loaded);
-            let has_copy = |node| sources.contains(&node) || is_planned(node) && !fails(node);
+            let has_copy = |node| sources.contains(&node) || (is_planned(node) && !fails(node));
             let mut copies = pool.iter().filter(|it| has_copy(**it)).count();
             let goal = if must_pull { 1 } else { COPIES };
             let mut chosen = Vec::new();
             for node in pool.into_iter().take(MAX_KEEPERS) {
-                let is_needed = copies < goal || !must_pull && user.standby_nodes.contains(&node);
-                if is_needed && !sources.contains(&node) && !is_planned(node) {
+                if sources.contains(&node) || is_planned(node) {
+                    continue;
+                }
+                // A standby node gets a copy beyond the goal, once another node can send it.
+                let is_standby = !must_pull && user.standby_nodes.contains(&node);
+                if copies < goal || is_standby {
                     // A node that has failed tries again, but the next one doesn't wait for it.
                     copies += usize::from(!fails(node));
                     chosen.push((node, wanted.clone()));

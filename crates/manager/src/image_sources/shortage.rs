@@ -60,21 +60,30 @@ impl Supply<'_> {
         });
         let failures = BTreeMap::from_iter(failures);
         let is_short = match holders.len() {
+            // No node can run the image.
             0 => is_pinned,
-            1 if is_kept && is_loaded => self.snapshot.nodes().count() > 1,
-            count if is_kept && count < COPIES => !missing.is_empty(),
+            // The managers keep no spare copies, so only the effect of losing a holder counts.
+            _ if !is_kept => !is_loaded && holders.iter().any(|lost| self.would_miss(uses, *lost)),
+            // No registry has the image, and another node could hold a second copy.
+            1 if is_loaded => self.snapshot.nodes().count() > 1,
+            // A node that should have a spare copy lacks it.
+            count if count < COPIES => !missing.is_empty(),
             // Each node that was asked has failed, as on a platform without a copy.
-            _ if is_kept => !failures.is_empty() && failures.len() == missing.len(),
-            _ => !is_loaded && holders.iter().any(|it| self.would_miss(uses, *it)),
+            _ => !failures.is_empty() && failures.len() == missing.len(),
         };
-        is_short.then(|| v1::ImageCopies {
+        if !is_short {
+            return None;
+        }
+        // Without a holder, only the specs can tell that no registry has the image.
+        let is_lost_build = holders.is_empty() && uses.iter().all(is_built);
+        Some(v1::ImageCopies {
             image: self.image.to_owned(),
             services: uses.iter().map(|it| it.spec.annotations.name.clone()).collect(),
             nodes: holders.iter().filter_map(|it| self.host(*it)).collect(),
             is_for_rollback: uses.iter().all(|it| it.urgency == Urgency::Rollback),
             registry_refusal: String::new(),
             is_kept,
-            is_loaded: is_loaded || holders.is_empty() && uses.iter().all(is_built),
+            is_loaded: is_loaded || is_lost_build,
             failures,
         })
     }

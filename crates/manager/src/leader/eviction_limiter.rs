@@ -89,10 +89,12 @@ impl EvictionLimiter {
         now: Duration,
     ) -> Option<Alarm> {
         let recent = self.evicted.iter().filter(|(_, at)| now.saturating_sub(**at) <= grace);
+        let mut gone: BTreeSet<_> = recent.map(|(node, _)| node).collect();
         // Count earlier evictions only while some node is still silent.
-        let before = self.before.nodes.iter().filter(|_| observation.quiet > 0);
-        let gone = recent.map(|(node, _)| node).chain(before);
-        let gone: BTreeSet<_> = gone.filter(|node| !observation.nodes.contains(node)).collect();
+        if observation.quiet > 0 {
+            gone.extend(self.before.nodes.iter());
+        }
+        gone.retain(|node| !observation.nodes.contains(node));
         let of = observation.nodes.len() + gone.len();
         let silent = observation.quiet + gone.len();
         let falls = of >= MIN_LIMITED_NODES && 2 * silent > of;

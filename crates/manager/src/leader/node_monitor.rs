@@ -110,10 +110,12 @@ fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(No
         (silent.node, stopped_nodes::give_up_silent(node, &silent))
     });
     // After a restart of all managers, every node was silent for as long as the managers were off.
-    let is_settled = now.saturating_sub(began) > grace;
+    if now.saturating_sub(began) <= grace {
+        return silent.collect();
+    }
     let stop_grace = cluster.spec.node_stop_grace();
     let at = core.raft.now();
-    let nodes = snapshot.nodes().map(AsRef::as_ref).filter(|_| is_settled);
+    let nodes = snapshot.nodes().map(AsRef::as_ref);
     silent.chain(stopped_nodes::overdue(nodes, stop_grace, at)).collect()
 }
 

@@ -43,15 +43,13 @@ pub(crate) fn give_up_silent(node: Option<&Node>, silent: &Silent) -> Change {
     let is_in_grace = node.is_some_and(|node| {
         node.status.host_stops && node.spec.availability == Availability::Pause
     });
-    match silent.session.filter(|_| is_in_grace) {
-        Some(session) => {
-            Change::StopNode { node: silent.node, session, notice: StopNotice::Daemon }
-        }
-        None => Change::NodeDown {
-            node: silent.node,
-            session: silent.session,
-            fault: NodeFault::HeartbeatFailure,
-        },
+    if is_in_grace && let Some(session) = silent.session {
+        return Change::StopNode { node: silent.node, session, notice: StopNotice::Daemon };
+    }
+    Change::NodeDown {
+        node: silent.node,
+        session: silent.session,
+        fault: NodeFault::HeartbeatFailure,
     }
 }
 

@@ -70,12 +70,6 @@ fn task_endpoint(
     if !task.may_run() || !node.may_run_tasks() {
         return None;
     }
-    let mut names = vec![task.name()];
-    names.extend(host_name(task, node));
-    if task.service().is_none() {
-        let aliases = task.networks.iter().filter(|it| it.network == network);
-        names.extend(aliases.flat_map(|it| it.aliases.iter().cloned()));
-    }
     let is_behind_proxy = view.proxy_network().is_some_and(|it| it.id == network);
     let ports = if view.ingress().is_some_and(|it| it.id == network) {
         mesh_ports(view, task)
@@ -85,15 +79,11 @@ fn task_endpoint(
         Vec::new()
     };
     let state = task.status.state;
-    // The proxy holds requests for the next task, so it stops routing to a stopping task even if that is the
-    // last one.
-    let serves_to_its_end = !is_behind_proxy && task.desired == TaskState::Shutdown;
-    let may_serve = || task.wanted() || serves_to_its_end && health.is_last(task);
-    let is_led_to = !task.status.stopping && !node.status.host_stops && may_serve();
+    let is_led_to = may_get_traffic(health, task, node, is_behind_proxy);
     let not_ready = task.fails_readiness();
     let runs = is_led_to && state == TaskState::Running && !not_ready;
-    let awaits_health = task.template.keeps_unhealthy() && !task.status.is_healthy()
-        || task.has_port_probe() && state < TaskState::Running;
+    // An unhealthy task serves only if it is the last one of its service.
+    let serving = runs && (!task.status.unhealthy || health.is_last(task));
     let own = task.networks.iter().filter(|it| it.network == network);
     let ipv6 = own.flat_map(|it| &it.addresses).find(|it| it.is_ipv6());
     Some(v1::NetworkEndpoint {
@@ -103,15 +93,58 @@ fn task_endpoint(
         other_node_addrs: Vec::new(),
         task: field::put_id(task.id),
         service: task.service().map(field::put_id).unwrap_or_default(),
-        names,
-        serving: runs && (!task.status.unhealthy || health.is_last(task)),
+        names: task_names(task, node, network),
+        serving,
         running: is_led_to && matches!(state, TaskState::Starting | TaskState::Running),
-        awaits_health: awaits_health && !not_ready,
+        awaits_health: awaits_health(task) && !not_ready,
         not_ready,
         stack: task.template.service_annotations.stack().to_owned(),
         ports,
         speaks_tls: is_behind_proxy && task.template.scheme() == Scheme::Https,
     })
+}
+
+/// The names that resolve to a task on a network.
+fn task_names(task: &Task, node: &Node, network: NetworkId) -> Vec<String> {
+    let mut names = vec![task.name()];
+    names.extend(host_name(task, node));
+    // The aliases of a service's task belong to the entry of the service.
+    if task.service().is_none() {
+        let attachments = task.networks.iter().filter(|it| it.network == network);
+        names.extend(attachments.flat_map(|it| it.aliases.iter().cloned()));
+    }
+    names
+}
+
+/// Whether new connections may go to the task, as far as its end is concerned.
+fn may_get_traffic(
+    health: &ServiceHealth,
+    task: &Task,
+    node: &Node,
+    is_behind_proxy: bool,
+) -> bool {
+    // Its node has begun to stop it, or the host shuts down.
+    if task.status.stopping || node.status.host_stops {
+        return false;
+    }
+    if task.wanted() {
+        return true;
+    }
+    // The proxy holds requests for the next task, so it stops routing to a stopping task even if that is the
+    // last one.
+    if is_behind_proxy {
+        return false;
+    }
+    // The last task of a service serves to its end.
+    task.desired == TaskState::Shutdown && health.is_last(task)
+}
+
+/// Whether the task has yet to pass its health check or its port probe.
+fn awaits_health(task: &Task) -> bool {
+    if task.template.keeps_unhealthy() && !task.status.is_healthy() {
+        return true;
+    }
+    task.has_port_probe() && task.status.state < TaskState::Running
 }
 
 /// The published ports of its service that lead to a task.

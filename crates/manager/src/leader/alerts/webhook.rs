@@ -31,10 +31,12 @@ pub(crate) fn parse(url: &Sensitive) -> Result<Url, &'static str> {
     let text = std::str::from_utf8(url.expose()).unwrap_or_default().trim();
     // The parser would drop line breaks, and so join two addresses.
     let is_one_word = text.len() <= MAX_URL && !text.contains(char::is_whitespace);
-    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    url.filter(|_| is_one_word).ok_or(
-        "invalid address: --url-file must have one line that begins with https:// or http://",
-    )
+    match Url::parse(text) {
+        Ok(url) if is_one_word && matches!(url.scheme(), "http" | "https") => Ok(url),
+        _ => Err(
+            "invalid address: --url-file must have one line that begins with https:// or http://",
+        ),
+    }
 }
 
 /// Sends a message. A heartbeat has no lines.

@@ -53,9 +53,9 @@ impl Client {
         proxies: &[String],
     ) -> Result<Self, Failure> {
         let config = &cluster.spec.https;
-        let Some(key) = cluster.acme_account.as_ref().filter(|_| !config.acme_email.is_empty())
-        else {
-            return Err(Stage::Setup.failure(CertificateFault::NoEmail));
+        let key = match &cluster.acme_account {
+            Some(key) if !config.acme_email.is_empty() => key,
+            _ => return Err(Stage::Setup.failure(CertificateFault::NoEmail)),
         };
         if config.acme_skip_check {
             sleep(PROXY_START).await;

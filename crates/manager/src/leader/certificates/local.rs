@@ -120,35 +120,59 @@ fn name_of_foreign_wildcard(snapshot: &Snapshot, host: &str, issued: &Issued) ->
 /// a host that is served by a wildcard too. Two stacks may use the same certificate, also while
 /// they replace it one after the other.
 pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> Option<HostName> {
-    let secrets_of = |host: &HostName| {
-        let own = snapshot.own_certificate(host)?;
-        let [chain, key] = [own.chain, own.key].map(|name| snapshot.secret_by_name(&name));
-        Some((&chain?.spec.data, &key?.spec.data))
-    };
     let host: HostName = host.parse().ok()?;
     let stack = stack_of(snapshot, &host)?;
     let names = selecting_names(issued);
     let domains = BTreeSet::from_iter(names.clone().filter_map(|name| name.strip_prefix("*.")));
-    let others = (!domains.is_empty()).then(|| snapshot.certificates()).into_iter().flatten();
-    let covered = others.filter_map(|other| {
+    let exact = names.filter(|name| !name.starts_with('*'));
+    let exact = exact.filter_map(|name| name.parse::<HostName>().ok());
+    // An admin's wildcard wins over a deployer's, which then has a foreign name itself.
+    let is_admins =
+        |host: &HostName| snapshot.routes_of(host).all(|(service, _)| service.deployer.is_empty());
+    let covered = covered_hosts(snapshot, &domains, issued).into_iter();
+    let covered = covered.filter(|other| !is_admins(&host) || is_admins(other));
+    exact.chain(covered).find(|other| {
+        let is_foreign = stack_of(snapshot, other).is_some_and(|owner| owner != stack);
+        is_foreign && !shares_certificate(snapshot, &host, other, issued)
+    })
+}
+
+/// The hosts that `issued` would take over with its wildcards for these domains.
+fn covered_hosts(snapshot: &Snapshot, domains: &BTreeSet<&str>, issued: &Issued) -> Vec<HostName> {
+    if domains.is_empty() {
+        return Vec::new();
+    }
+    let covered = snapshot.certificates().filter_map(|other| {
         let host = other.host();
         let served = other.issued.as_ref()?;
         if !domains.contains(host.split_once('.')?.1) || served.pair == issued.pair {
             return None;
         }
-        let has_exact_name = !host.starts_with('*') && served.names.iter().any(|it| it == host);
-        (!has_exact_name).then_some(host)
+        // An exact name wins over any wildcard.
+        if !host.starts_with('*') && served.names.iter().any(|name| name == host) {
+            return None;
+        }
+        host.parse::<HostName>().ok()
     });
-    // An admin's wildcard wins over a deployer's, which then has a foreign name itself.
-    let is_admins =
-        |host: &HostName| snapshot.routes_of(host).all(|(it, _)| it.deployer.is_empty());
-    let covered =
-        covered.filter(|other| !is_admins(&host) || other.parse().is_ok_and(|it| is_admins(&it)));
-    let names = names.filter(|name| !name.starts_with('*'));
-    names.chain(covered).filter_map(|name| name.parse::<HostName>().ok()).find(|other| {
-        let served = snapshot.certificate_by_name(other.as_str()).and_then(|it| it.issued.as_ref());
-        stack_of(snapshot, other).is_some_and(|it| it != stack)
-            && served.is_none_or(|it| it.pair != issued.pair)
-            && secrets_of(other).is_none_or(|theirs| Some(theirs) != secrets_of(&host))
-    })
+    covered.collect()
+}
+
+/// Whether the `other` host uses the certificate that is `issued` for `host`.
+fn shares_certificate(
+    snapshot: &Snapshot,
+    host: &HostName,
+    other: &HostName,
+    issued: &Issued,
+) -> bool {
+    let served = snapshot.certificate_by_name(other.as_str()).and_then(|it| it.issued.as_ref());
+    if served.is_some_and(|served| served.pair == issued.pair) {
+        return true;
+    }
+    // It is not served yet, but its secrets have the same content.
+    let secrets_of = |host: &HostName| {
+        let own = snapshot.own_certificate(host)?;
+        let [chain, key] = [own.chain, own.key].map(|name| snapshot.secret_by_name(&name));
+        Some((&chain?.spec.data, &key?.spec.data))
+    };
+    secrets_of(other).is_some_and(|theirs| Some(theirs) == secrets_of(host))
 }

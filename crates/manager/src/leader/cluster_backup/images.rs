@@ -91,6 +91,7 @@ async fn save_all(
     let sources = ImageSources::new(Arc::clone(core), credentials.clone());
     let (Inventory { loaded, unlocated, mut errors }, silent) =
         survey(&sources, state, &needed).await;
+    // A node has not answered, and may have an image that was never saved.
     if let Some(host) = silent
         && let Some(image) = unlocated.iter().find(|it| find(&saved, it).is_none())
     {
@@ -100,11 +101,14 @@ async fn save_all(
     let had_failed = state.backup_status().images.is_some_and(|it| it.fault.is_some());
     let mut must_check = had_failed;
     for (name, image) in &loaded {
-        let last = current(&saved, name, image);
-        if last.is_none_or(|it| it.time + RENEWAL < SystemTime::now()) {
-            must_check |= last.is_some();
-            errors.extend(save(&repository, credentials, state, name, image).await.err());
+        if let Some(last) = current(&saved, name, image) {
+            if last.time + RENEWAL >= SystemTime::now() {
+                continue;
+            }
+            // Each renewal of a snapshot is followed by a check of the repository.
+            must_check = true;
         }
+        errors.extend(save(&repository, credentials, state, name, image).await.err());
     }
     let cache = cache()?;
     let maintain = async {
@@ -116,10 +120,12 @@ async fn save_all(
         }
         if must_check && !saved.is_empty() { repository.check(cache.path()).await } else { Ok(()) }
     };
-    // The lock of a former owner only postpones the maintenance.
-    let failure =
-        maintain.await.err().filter(|it| had_failed || !matches!(it, Error::Locked { .. }));
-    errors.extend(failure.map(|error| ClusterBackupFault::Copy(error.into())));
+    match maintain.await {
+        Ok(()) => {}
+        // The lock of a former owner only postpones the maintenance.
+        Err(Error::Locked { .. }) if !had_failed => {}
+        Err(error) => errors.push(ClusterBackupFault::Copy(error.into())),
+    }
     Ok(errors)
 }
 
@@ -210,7 +216,8 @@ async fn save(
 /// The snapshot of an image, unless one of its tags leads to another snapshot.
 fn current<'s>(saved: &'s [SavedImage], name: &str, image: &Loaded) -> Option<&'s SavedImage> {
     let last = SavedImage::of_image(saved, name);
-    last.filter(|_| image.tags.iter().all(|tag| SavedImage::of_image(saved, tag) == last))
+    let tags_agree = image.tags.iter().all(|tag| SavedImage::of_image(saved, tag) == last);
+    if tags_agree { last } else { None }
 }
 
 fn find<'s>(saved: &'s [SavedImage], image: &ImageRef) -> Option<&'s SavedImage> {
