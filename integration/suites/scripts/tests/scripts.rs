@@ -59,6 +59,12 @@ fn docs_reference_and_links() {
 }
 
 #[test]
+#[ignore = "needs Python"]
+fn docs_stay_within_their_budgets_of_words() {
+    exec("scripts/docs", &["words"]);
+}
+
+#[test]
 #[ignore = "needs MkDocs"]
 fn docs_site() {
     exec("scripts/site", &[]);
