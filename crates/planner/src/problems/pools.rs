@@ -99,7 +99,7 @@ pub(super) fn unused(view: &Snapshot, node: &Node) -> Option<Problem> {
         Remedy::harmless("wait until they expire, and the file goes with them"),
         Remedy::losing(
             Loss::OldData,
-            format!("free the space now with `swarm volume free-pool {host}`"),
+            format!("free the space now with `swarm volume prune --pool {host}`"),
             "deletes them, so no volume can go back to those states",
         ),
     ]);

@@ -4,10 +4,10 @@ mod archive;
 mod change;
 pub(crate) mod conversion;
 mod expire;
-mod free_pool;
 mod inspect;
 mod ls;
 pub(crate) mod operation;
+mod prune_pool;
 mod report;
 pub(super) mod rm;
 mod snapshots;
@@ -52,8 +52,6 @@ pub(crate) enum Command {
     Restore(With<snapshots::Restore, Quiet>),
     /// Delete snapshots of a volume
     Expire(With<expire::Expire, Quiet>),
-    /// Delete the snapshots and old copies in a node's pool that no volume uses
-    FreePool(free_pool::FreePool),
     /// Start the services of a volume on its standby copy
     Failover(With<operation::Failover, Quiet>),
     /// Cancel the move, conversion, backup or restore of a volume
@@ -101,17 +99,16 @@ pub(crate) struct Prune {
     // -f is short for --force here.
     #[arg(long = "filter", value_name = "KEY=VALUE", value_parser = filter::parse)]
     filters: Vec<(String, String)>,
+    /// Instead, delete all snapshots and old copies in this node's pool, once no volume uses the pool
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["all", "filters"])]
+    pool: Option<String>,
 }
 
 impl Command {
     /// The arguments that name existing volumes.
     fn volumes_mut(&mut self) -> &mut [String] {
         match self {
-            Self::Create(_)
-            | Self::Import(_)
-            | Self::Ls(_)
-            | Self::Prune(_)
-            | Self::FreePool(_) => &mut [],
+            Self::Create(_) | Self::Import(_) | Self::Ls(_) | Self::Prune(_) => &mut [],
             Self::Inspect(it) => &mut it.args_mut().volumes,
             Self::Rm(it) => &mut it.volumes,
             Self::Move(it) => from_mut(&mut it.args_mut().volume),
@@ -159,7 +156,6 @@ pub(crate) async fn run(
         Command::Snapshots(args) => snapshots::run(&args.apply(out), client, out).await,
         Command::Restore(args) => snapshots::restore(&args.apply(out), client, out).await,
         Command::Expire(args) => expire::run(&args.apply(out), client, out).await,
-        Command::FreePool(args) => free_pool::run(&args, client, out).await,
         Command::Failover(args) => operation::failover(&args.apply(out), client, out).await,
         Command::Cancel(args) => operation::cancel(&args, client, out).await,
         Command::Export(args) => archive::export(&args.apply(out), client, out).await,
@@ -172,6 +168,9 @@ pub(crate) async fn run(
 }
 
 async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    if let Some(host) = &args.pool {
+        return prune_pool::run(host, &args, client, out).await;
+    }
     let filters = FilterArgs::new(args.filters).of(&["all", "label", "label!"])?;
     let all = args.all || filters.flag("all")?.unwrap_or(false);
     if !args.force {

@@ -92,6 +92,6 @@ fn pool_is_reported_as_unused_only_without_volumes() {
     busy.set_pool(busy.standby().node, pool);
 
     let advice = find(&idle, "/unused_pool").expect("nothing uses it").advice;
-    assert_has(&advice, "`swarm volume free-pool n0`");
+    assert_has(&advice, "`swarm volume prune --pool n0`");
     assert_eq!(find(&busy, "/unused_pool"), None);
 }

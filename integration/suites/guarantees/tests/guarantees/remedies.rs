@@ -11,7 +11,7 @@ use crate::script::Step;
 use crate::violation::{Verdict, Violation};
 
 /// Commands that delete data, take it out of use, or lower protection.
-const DESTRUCTIVE: [&str; 14] = [
+const DESTRUCTIVE: [&str; 13] = [
     "node rm",
     "node demote",
     "leave",
@@ -19,7 +19,6 @@ const DESTRUCTIVE: [&str; 14] = [
     "volume prune",
     "volume reset",
     "volume expire",
-    "volume free-pool",
     "volume restore",
     "volume failover",
     "volume import",

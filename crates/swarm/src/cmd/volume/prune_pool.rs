@@ -1,4 +1,4 @@
-//! `swarm volume free-pool NODE`: empties a pool that all volumes have left, so that its file goes.
+//! `swarm volume prune --pool NODE`: empties a pool that all volumes have left, so that its file goes.
 
 use std::collections::BTreeSet;
 
@@ -7,29 +7,17 @@ use swarm_client::{Client, HistoryOf, Missing};
 use swarm_types::object::pool::pool_leftovers;
 
 use super::change::holder;
-use super::target;
+use super::{Prune, target};
 use crate::output::Printer;
 use crate::prompt;
 
-#[derive(clap::Args, Debug)]
-#[command(
-    after_help = "This deletes all snapshots on the node, including those of removed volumes, and the old copies in its pool.
-Backups stay. It is refused while a volume or a standby copy uses the pool.
-
-Examples:
-  swarm volume free-pool w1"
-)]
-pub(crate) struct FreePool {
-    /// Do not ask. Without a terminal, this is required
-    #[arg(long, short)]
-    yes: bool,
-    #[arg(value_name = "NODE")]
-    node: String,
-}
-
-pub(super) async fn run(args: &FreePool, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let host = &args.node;
-    let cluster = target::cluster("free-pool", client).await?;
+pub(super) async fn run(
+    host: &str,
+    args: &Prune,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let cluster = target::cluster("prune --pool", client).await?;
     let id = holder(host, client).await?;
     let node = cluster.nodes.iter().find(|node| node.id == id && node.pool.is_some());
     let node = node.with_context(|| format!("node {host} has no pool"))?;
@@ -45,9 +33,9 @@ pub(super) async fn run(args: &FreePool, client: &Client, out: &mut Printer) -> 
     let mut losses =
         Vec::from_iter(names.iter().map(|name| format!("the history of volume {name}")));
     losses.extend(copies.iter().map(|copy| format!("the old copy {copy}")));
-    if !losses.is_empty() && !args.yes {
+    if !losses.is_empty() && !args.force {
         let effect = format!("deletes {} on {host}", losses.join(", "));
-        ensure!(prompt::can_confirm(args.yes), "this {effect}; add --yes if you want that");
+        ensure!(prompt::can_confirm(args.force), "this {effect}; add --force if you want that");
         let question = format!("This {effect}. Continue? [y/N] ");
         ensure!(prompt::agreed(question, out)?, "nothing was deleted: that was not confirmed");
     }
