@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use swarm_types::object::node::NodeState;
-use swarm_types::object::service::UpdateStatus;
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
 use swarm_types::{ClusterTime, Service, Task, TaskId, TaskState};

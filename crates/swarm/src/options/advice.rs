@@ -9,7 +9,8 @@ use super::Cli;
 use crate::flags::grammar;
 
 /// Placeholders that stand for commands or flags, each with the values that the code gives it.
-const CHOICES: [(&str, &[&str]); 7] = [
+const CHOICES: [(&str, &[&str]); 8] = [
+    ("volume update {labels}", &["volume update --label-add X=X"]),
     ("{force_flag}", &["", " --force"]),
     ("service {list}", &["service ps", "service logs"]),
     ("volume {operation}", &["volume restore", "volume import"]),

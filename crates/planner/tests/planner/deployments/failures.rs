@@ -260,7 +260,7 @@ fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
     let problem = problems.iter().find(|it| it.key == "stack/s/revision/2").unwrap();
     assert!(problem.text.contains("; not rolled back: port '80'"), "{problem:?}");
     assert!(problem.advice.contains("`swarm stack rollback --revision 1 s`"), "{problem:?}");
-    assert_eq!(rig.newest().target_revision, 1);
+    assert_eq!(rig.newest().undo_revision, Some(1));
 }
 
 #[test]

@@ -100,7 +100,10 @@ fn task_waits_for_an_unavailable_node_and_runs_when_it_is_back() {
 
         let reason = rig.reason(db);
         assert!(reason.starts_with(&format!("volume pg is on n{home}, {cause}; ")), "{reason}");
-        assert!(reason.contains(way_out) && !reason.contains("reset"), "{reason}");
+        // A reset is the last resort, and only for a host that may be lost.
+        let (gentler, reset) = reason.split_once("volume reset").unwrap_or((&reason, ""));
+        assert!(gentler.contains(way_out), "{reason}");
+        assert_eq!(reset.contains("starts empty"), cause == "which is down", "{reason}");
         assert_eq!((rig.nodes_of(db), rig.status("pg").state), (vec![], VolumeState::Unavailable));
         let waiting = rig.world.wanted(db).pop().expect("a task waits");
         for it in explain(&rig.world.view(), &waiting, rig.world.now) {

@@ -247,8 +247,14 @@ fn host_that_dies_just_after_a_restore_is_recovered_from_the_history_on_its_stan
     });
     let source = RestoreSource { taken_at: Some(good.until), ..history_source("pg") };
     rig.start(Restore, "pg", None, |it| it.source = Some(source)).unwrap();
-    rig.work();
-    rig.run();
+    let generation = rig.status("pg").volume.generation;
+    // The host dies between the switch and the next standby round.
+    let has_switched = (0..10).any(|_| {
+        rig.work();
+        rig.run();
+        rig.status("pg").volume.generation > generation
+    });
+    assert!(has_switched);
     rig.wait(SECOND);
     assert_eq!(rig.activity("pg").standby, None);
 
@@ -272,7 +278,12 @@ fn host_that_dies_just_after_a_restore_is_recovered_from_the_history_on_its_stan
 fn choice_names_no_volume_that_the_caller_may_not_read() {
     let (rig, _) = shop();
     let time = Timestamp(i64::MAX);
-    let saved = VolumeSnapshot { time, stack: "shop".to_owned(), ..VolumeSnapshot::default() };
+    let saved = VolumeSnapshot {
+        id: "4f1c09ab".to_owned(),
+        time,
+        stack: "shop".to_owned(),
+        ..VolumeSnapshot::default()
+    };
     let request = ChoiceRequest {
         subject: Subject::Stack("shop".to_owned()),
         target: Target::At(time),

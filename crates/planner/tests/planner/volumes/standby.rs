@@ -181,7 +181,8 @@ fn advice_for_a_lost_node_names_the_newest_usable_data() {
         assert_has(&rig.problem("pg"), advice);
         let problems = rig.world.problems();
         let of_host = problems.iter().find(|it| it.node == Some(rig.nodes[0])).expect("it is down");
-        let first = of_host.advice.split('`').nth(1).expect("it names a command");
+        let if_lost = of_host.advice.split_once("if the host is lost").expect("it may be lost").1;
+        let first = if_lost.split('`').nth(1).expect("it names a command");
         assert_eq!(first.replace(" --force", ""), advice.trim_matches('`'));
         assert!(!of_host.advice.contains("failover --force wal"), "{of_host:?}");
         assert!(problems.iter().all(|it| !it.advice.contains("volume reset")), "{problems:?}");
