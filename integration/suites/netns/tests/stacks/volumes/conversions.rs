@@ -53,6 +53,25 @@ fn story_volume_leaves_the_pool_with_one_stop_and_keeps_its_snapshots() {
 
 #[test]
 #[ignore = "needs root"]
+fn prune_empties_a_pool_only_after_its_volumes_have_left() {
+    let rig = Rig::new();
+    let pool = rig.pool("w1");
+    let _ = deploy(&rig, HISTORY, "", "").ok();
+    rig.save_row("w1", "pg", "old");
+    rig.refuses("volume prune --force --pool w1", "is in use");
+    let _ = deploy(&rig, "", "", "--yes").ok();
+    let snapshots = pool.history();
+    assert!(!snapshots.is_empty());
+    rig.refuses("volume prune --pool w1", "deletes the history of volume pg");
+
+    rig.run("volume prune --force --pool w1");
+
+    assert!(snapshots.iter().all(|(_, files)| !files.exists()));
+    assert_eq!(rig.swarm("exec s_db.1 cat /data/row").ok(), "old");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn rollback_waits_until_the_volume_is_back_in_the_pool() {
     let rig = Rig::new();
     let pool = rig.pool("w1");
