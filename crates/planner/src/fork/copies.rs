@@ -6,15 +6,15 @@ use swarm_access::Caller;
 use swarm_state::Snapshot;
 use swarm_types::fork::ForkRequest;
 use swarm_types::labels::Kind;
-use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
-use swarm_types::object::volume_operation::VolumeActivity;
+use swarm_types::object::volume::is_volume_name;
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::SHARED_LABEL;
-use swarm_types::{ClusterTime, IdSource, Meta, Volume, VolumeId};
+use swarm_types::{ClusterTime, IdSource, Volume, VolumeId};
 
 use super::names::Names;
 use crate::facts::size_limits;
 use crate::volumes::VolumeDecision;
+use crate::volumes::creation::blank_volume;
 use crate::volumes::operations::restore::{RestoreRequest, start_restore};
 
 /// Checks that `stack` can become a fork, and returns the names of its copied volumes.
@@ -118,20 +118,8 @@ fn new_volume(
         labels.insert(SHARED_LABEL.to_owned(), true.to_string());
     }
     Volume {
-        id,
-        meta: Meta::default(),
-        annotations: Annotations::of(Kind::Volume, name, labels),
-        declared: BTreeMap::new(),
-        stack: stack.to_owned(),
-        former_stacks: Vec::new(),
-        scope: VolumeScope::Single,
         slot: original.map_or(1, |it| it.slot),
         anonymous_path: original.map(|it| it.anonymous_path.clone()).unwrap_or_default(),
-        images: Vec::new(),
-        node: None,
-        removed_hostname: String::new(),
-        generation: 1,
-        copy: CurrentCopy::Initial,
-        activity: VolumeActivity::default(),
+        ..blank_volume(id, Annotations::of(Kind::Volume, name, labels), stack)
     }
 }
