@@ -106,12 +106,16 @@ mod timeline;
 mod volumes;
 
 pub use admission::image_metadata::{ImageReadings, images_to_read};
+pub use admission::refusal::{InvalidRequest, RequestConflict, TemplateFault, UnsupportedRequest};
 pub use admission::restore::{StackRestorePlan, StackRestoreRequest, admit_restore};
 pub use admission::{
     AdmissionContext, Rejection, Submission, Submitted, admit, admit_spec, as_proposed,
     authorize_write, retry_warnings,
 };
 pub use allocate::default_mtu;
+pub use deployment::refusal::{
+    DeployConflict, FolderRefusal, ImageRefusal, NoTarget, RunStateBlocker, RunningMigration,
+};
 pub use deployment::secret_versions::{Rotation, Version, rotation};
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_LIMIT, ReplacedBinds,
@@ -120,8 +124,11 @@ pub use deployment::{
 };
 pub use deployment::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
 pub use deployment::{ImageUse, Urgency, image_uses, revisions_in_history};
+pub use facts::sidecar_refusal::SidecarRefusal;
 pub use facts::sidecars::review_sidecars;
+pub use facts::size_error::{Excess, SizeError};
 pub use facts::slots::TaskCounts;
+pub use fork::refusal::ForkRefusal;
 pub use orchestrate::desired::replaced_tasks;
 pub use plan::disruption::{OverBudget, check_disruption, drain_members};
 pub use plan::{MAX_CHANGES, Plan, Why};
@@ -137,20 +144,24 @@ pub use restore::{
     unsaved_data,
 };
 pub use review::conflicts::{ConflictPolicy, check_heartbeat};
+pub use review::refusal::SpecConflict;
 pub use review::route_auth::closed_routes;
 pub use review::scheduled_jobs::check_scheduled_job;
 pub use round::dirty::{Dirty, Scope};
 pub use round::{plan, round};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
-pub use stack_removal::remove_stack;
+pub use stack_removal::{StackBusy, remove_stack};
 pub use timeline::{ChoiceError, ChoiceRequest, choose_states, repositories_to_read};
 pub use volumes::automatic::export_warnings;
+pub use volumes::data_refusal::{DiscardRefusal, ImageVolumeRefusal};
 pub use volumes::history::history_policies;
 pub use volumes::history_status::{HistoryStatus, history_statuses};
 pub use volumes::members::{check_per_node, check_reset};
 pub use volumes::operations::auto_failover::delay_failovers;
+pub use volumes::operations::refusal::OperationRefusal;
 pub use volumes::pool::{departures, pending_conversions};
 pub use volumes::recovery::lost_with;
+pub use volumes::refusal::{VolumeRefusal, WriterRefusal};
 pub use volumes::{
     JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
     adopted_copies, announced_pauses, cancel_operation, check_orphaned_writer,

@@ -126,8 +126,38 @@ pub(crate) fn finish(builder: &mut PlanBuilder<'_>, id: ServiceId) -> bool {
     true
 }
 
-/// A message for the user if the stack is being removed.
-pub(crate) fn in_progress(view: &Snapshot, stack: &str) -> Option<String> {
+/// The removal of the stack, if one is in progress.
+pub(crate) fn in_progress(view: &Snapshot, stack: &str) -> Option<StackBusy> {
     let service = &view.pending_removals(stack).last()?.spec.annotations.name;
-    Some(format!("stack {stack} is being removed, and its service {service} has yet to stop"))
+    Some(StackBusy::Removal { stack: stack.to_owned(), service: service.clone() })
+}
+
+/// Refuses a stack that is being removed or restored.
+pub(crate) fn check_settled(view: &Snapshot, stack: &str) -> Result<(), StackBusy> {
+    if let Some(removal) = in_progress(view, stack) {
+        return Err(removal);
+    }
+    if let Some(why) = view.restore_in_progress(stack) {
+        return Err(StackBusy::Restore { why });
+    }
+    Ok(())
+}
+
+/// Why a stack takes no other request for now.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum StackBusy {
+    /// It is being removed.
+    #[error("stack {stack} is being removed, and its service {service} has yet to stop")]
+    Removal {
+        /// The stack's name.
+        stack: String,
+        /// A service that still runs.
+        service: String,
+    },
+    /// Its data is being restored.
+    #[error("{why}")]
+    Restore {
+        /// The text of [`Snapshot::restore_in_progress`].
+        why: String,
+    },
 }

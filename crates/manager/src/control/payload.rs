@@ -189,7 +189,7 @@ impl Control {
             && let Some(refusal) =
                 swarm_planner::closed_routes(&snapshot, &after).find_map(|(_, it)| it.err())
         {
-            return Err(Status::failed_precondition(refusal));
+            return Err(Status::failed_precondition(refusal.to_string()));
         }
         self.change_all(request, Vec::new(), changes).await?;
         self.changed_payload::<P>(version)

@@ -67,10 +67,11 @@ impl Control {
                 ));
             }
             if scope == VolumeScope::PerNode {
-                check_per_node(snapshot, volume)?;
+                check_per_node(snapshot, volume).map_err(|refusal| refusal.to_string())?;
             }
             let change = scope_change(snapshot, volume, scope);
-            check_volume_writers(snapshot, volume.name(), &change)?;
+            check_volume_writers(snapshot, volume.name(), &change)
+                .map_err(|refusal| refusal.to_string())?;
             Ok(vec![change])
         })
         .await
@@ -106,7 +107,7 @@ impl Control {
         self.change_volume(request, id, |snapshot, volume| {
             let mut changes = Vec::new();
             let now = self.core.raft.now();
-            check_reset(snapshot, volume, now)?;
+            check_reset(snapshot, volume, now).map_err(|refusal| refusal.to_string())?;
             for volume in lost_with(snapshot, volume).into_iter().chain([volume]) {
                 changes.extend(stop_writers(snapshot, volume, force, now, |_| false)?);
                 changes.push(Change::ResetVolume(volume.id));
@@ -123,7 +124,8 @@ impl Control {
     ) -> Result<v1::ChangeVolumeResponse, Status> {
         let mut warnings = Vec::new();
         let forgotten = self.change_volume(request, id, |snapshot, volume| {
-            warnings = swarm_planner::forget_volume(snapshot, volume)?;
+            warnings = swarm_planner::forget_volume(snapshot, volume)
+                .map_err(|refusal| refusal.to_string())?;
             Ok(vec![Change::RemoveVolume(id)])
         });
         let mut response = forgotten.await?;

@@ -66,7 +66,7 @@ impl Control {
                 return Ok(VolumeDecision::default());
             }
             start_operation(snapshot, &wanted, &mut IdSource::system(), now)
-                .map_err(Status::failed_precondition)
+                .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
         };
         let warnings = self.decide(request, decide).await?;
         Ok(v1::StartVolumeOperationResponse {
@@ -83,7 +83,7 @@ impl Control {
         let view = self.view(false).await?.snapshot;
         let decision =
             start_operation(&view, wanted, &mut IdSource::system(), self.core.raft.now())
-                .map_err(Status::failed_precondition)?;
+                .map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         let after = view.after(&decision.changes);
         let after = after.map_err(|it| Status::failed_precondition(it.to_string()))?;
         let taking_part = after.volumes().filter(|volume| {
@@ -102,7 +102,8 @@ impl Control {
         id: VolumeId,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
         let decide = |view: &Snapshot, now| {
-            cancel_operation(view, found(view, id)?, now).map_err(Status::failed_precondition)
+            cancel_operation(view, found(view, id)?, now)
+                .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
         };
         Ok(v1::ChangeVolumeResponse { warnings: self.decide(request, decide).await? })
     }
@@ -114,8 +115,9 @@ impl Control {
         update: v1::UpdateVolumeLabelsRequest,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
         let decide = |view: &Snapshot, _| {
-            let mut decision = update_labels(view, found(view, id)?, &update.set, &update.remove)
-                .map_err(Status::failed_precondition)?;
+            let mut decision =
+                update_labels(view, found(view, id)?, &update.set, &update.remove)
+                    .map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
             // The proposal reports a change that the state refuses.
             let after = view.after(&as_proposed(&self.principal, &decision.changes));
             let leaving = after.map(|after| departures(view, &after)).unwrap_or_default();

@@ -94,7 +94,8 @@ impl Dispatcher {
             )));
         }
         let changes = image_volumes(&snapshot, task, &request.paths, &mut IdSource::system());
-        let changes = changes.map_err(Status::failed_precondition)?;
+        let changes =
+            changes.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         // A refusal means that the state has changed since it was read, so the node must ask again.
         let retry = |status: Status| Status::unavailable(status.message());
         self.commit(node, changes.len(), Vec::new(), changes).await.map_err(retry)?;
@@ -117,7 +118,7 @@ impl Dispatcher {
             Ok(released) => released,
             Err(refusal) => {
                 return Ok(v1::ReleaseVolumeResponse {
-                    refusal: Some(refusal),
+                    refusal: Some(refusal.to_string()),
                     ..Default::default()
                 });
             }

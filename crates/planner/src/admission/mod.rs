@@ -17,6 +17,7 @@
 //! second writer, and never opens a route.
 
 pub(crate) mod image_metadata;
+pub(crate) mod refusal;
 pub(crate) mod restore;
 pub(crate) mod rights;
 mod spec;
@@ -38,6 +39,7 @@ use swarm_types::{
 pub use rights::authorize_write;
 pub use spec::{Submitted, admit_spec};
 
+use crate::admission::refusal::{InvalidRequest, RequestConflict, UnsupportedRequest};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
@@ -90,11 +92,11 @@ pub struct AdmissionContext<'a> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Rejection {
     /// The submission is invalid regardless of the state.
-    #[error("{0}")]
-    Invalid(String),
+    #[error(transparent)]
+    Invalid(#[from] InvalidRequest),
     /// The submission uses a feature that this version does not support.
-    #[error("{0}")]
-    Unsupported(String),
+    #[error(transparent)]
+    Unsupported(#[from] UnsupportedRequest),
     /// The caller lacks a right.
     #[error(transparent)]
     Denied(#[from] Denied),
@@ -102,14 +104,20 @@ pub enum Rejection {
     #[error(transparent)]
     Proxy(#[from] crate::ProxyRefusal),
     /// It does not fit the other objects, or the hosts.
-    #[error("{0}")]
-    Conflict(String),
+    #[error(transparent)]
+    Conflict(Box<RequestConflict>),
     /// The stack cannot be deployed or rolled back.
     #[error(transparent)]
     Deploy(#[from] DeployError),
     /// The state would refuse it.
     #[error(transparent)]
     Refused(#[from] Refusal),
+}
+
+impl Rejection {
+    fn conflict(reason: impl Into<RequestConflict>) -> Self {
+        Self::Conflict(Box::new(reason.into()))
+    }
 }
 
 /// Decides on a submission. Returns the changes to propose as one group, and warnings. Like every write, the
@@ -182,7 +190,7 @@ fn deploy(
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
     if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
-        return Err(Rejection::Invalid("only admins may use --move-without-data".to_owned()));
+        return Err(Rejection::Invalid(InvalidRequest::MoveByDeployer));
     }
     let mut warnings = images::resolve(cx.view, &mut stack)?;
     for service in &mut stack.services {

@@ -10,6 +10,7 @@ use swarm_types::object::volume::is_volume_name;
 use swarm_types::object::volume_restore::StackRestore;
 use swarm_types::{Change, Expect, Expected, IdSource, ObjectId, OperationId, Volume};
 
+use super::refusal::{InvalidRequest, RequestConflict};
 use super::{AdmissionContext, Rejection, check_deployment, screen};
 use crate::deployment::jobs::no_migration_runs;
 use crate::deployment::restore::plan_specs;
@@ -66,7 +67,7 @@ pub fn admit_restore(
 ) -> Result<StackRestorePlan, Rejection> {
     let view = cx.view;
     let targets = targets(view, &request, ids).map_err(Rejection::Invalid)?;
-    check_idle(view, &request).map_err(Rejection::Conflict)?;
+    check_idle(view, &request).map_err(Rejection::conflict)?;
     let StackRestoreRequest { id, mut stack, force, .. } = request;
     let name = stack.name.clone();
     let mut warnings = Vec::from_iter(drop_lost_revision(view, &mut stack));
@@ -86,7 +87,7 @@ pub fn admit_restore(
     let by_deployer = !cx.caller.is_admin();
     let request =
         RestoreRequest { id, owner: name.clone(), force, by_deployer, stack: Some(stack) };
-    let mut start = start_restore(view, &request, &targets, cx.now).map_err(Rejection::Conflict)?;
+    let mut start = start_restore(view, &request, &targets, cx.now).map_err(Rejection::conflict)?;
     // The restore stops every service, so the caller must be allowed to do that too.
     let stops = view.services_in(&name).map(|it| Change::SetRunState(it.id, RunState::Stopped));
     screen(cx, &Vec::from_iter(start.changes.iter().cloned().chain(stops)))?;
@@ -153,17 +154,17 @@ fn targets(
     view: &Snapshot,
     request: &StackRestoreRequest,
     ids: &mut IdSource,
-) -> Result<Vec<(Volume, RestoreSource)>, String> {
+) -> Result<Vec<(Volume, RestoreSource)>, InvalidRequest> {
     let stack = &request.stack.name;
     if stack.is_empty() || !is_volume_name(&format!("{stack}_")) {
-        return Err("invalid stack name: see `swarm stack ls`".to_owned());
+        return Err(InvalidRequest::StackName);
     }
     if request.stack.progress_deadline.is_zero() {
-        return Err("--progress-deadline must be longer than 0s".to_owned());
+        return Err(InvalidRequest::ZeroDeadline);
     }
     let names = BTreeSet::from_iter(request.sources.iter().map(|it| &it.volume));
     if names.len() != request.sources.len() || !(1..=MAX_VOLUMES).contains(&names.len()) {
-        return Err(format!("a restore must name 1 to {MAX_VOLUMES} volumes, each once"));
+        return Err(InvalidRequest::VolumeCount { limit: MAX_VOLUMES });
     }
     let is_mounted = |volume: &Volume| {
         let services = VolumeGroup::of(view, volume).services;
@@ -173,7 +174,12 @@ fn targets(
     for source in &request.sources {
         let volume = match view.volume_by_name(&source.volume) {
             Some(it) if it.stack == *stack || is_mounted(it) => Volume::clone(it),
-            Some(it) => return Err(format!("volume {} is not part of stack {stack}", it.name())),
+            Some(it) => {
+                return Err(InvalidRequest::ForeignVolume {
+                    volume: it.name().to_owned(),
+                    stack: stack.to_owned(),
+                });
+            }
             None => empty_volume(view, ids.draw(), &source.volume, stack),
         };
         targets.push((volume, source.clone()));
@@ -181,15 +187,11 @@ fn targets(
     Ok(targets)
 }
 
-fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), String> {
+fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), RequestConflict> {
     let stack = &request.stack.name;
-    if let Some(why) =
-        stack_removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
-    {
-        return Err(why);
-    }
+    stack_removal::check_settled(view, stack)?;
     match no_migration_runs(view, stack) {
-        Err(why) if !request.force => Err(format!("{why}, or add --force")),
+        Err(migration) if !request.force => Err(RequestConflict::Migration(migration)),
         _ => Ok(()),
     }
 }

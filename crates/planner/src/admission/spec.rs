@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use swarm_proto::v1;
 use swarm_types::labels::{self, Labeled};
 use swarm_types::notice::{Notice, Notices};
-use swarm_types::provenance::MAX_TEXT_CHARS;
 use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 use swarm_types::spec::service::{LoginScope, ServiceSpec};
@@ -15,9 +14,12 @@ use swarm_types::unsupported::unsupported;
 use swarm_types::validate::{Spec, Validated, validate};
 use swarm_types::{IdSource, Service, defaults};
 
+use super::refusal::{InvalidRequest, UnsupportedRequest};
 use super::{AdmissionContext, Rejection, Submission};
+use crate::facts::size_error::SizeError;
 use crate::facts::size_limits;
 use crate::fork::files::{rewrite_service, rewrite_stack};
+use crate::fork::refusal::ForkRefusal;
 use crate::review::effect::is_scaled_down;
 
 /// A kind of spec that deployers submit.
@@ -26,8 +28,8 @@ pub trait Submitted: Spec + Labeled + Default {
     ///
     /// # Errors
     ///
-    /// A message with the field and its limit.
-    fn check_sizes(&self) -> Result<(), String>;
+    /// Names the field and its limit.
+    fn check_sizes(&self) -> Result<(), SizeError>;
 
     /// Checks a valid spec for options that this version does not support.
     ///
@@ -49,9 +51,9 @@ pub fn admit_spec<S: Submitted>(
     spec: &mut S,
     ids: &mut IdSource,
 ) -> Result<Vec<String>, Rejection> {
-    spec.check_sizes().map_err(Rejection::Invalid)?;
-    let warnings = labels::parse(spec).map_err(invalid)?;
-    let valid = validate(std::mem::take(spec), ids).map_err(invalid)?;
+    spec.check_sizes().map_err(InvalidRequest::Size)?;
+    let warnings = labels::parse(spec).map_err(InvalidRequest::Spec)?;
+    let valid = validate(std::mem::take(spec), ids).map_err(InvalidRequest::Spec)?;
     S::check_supported(&valid)?;
     *spec = valid.into_inner();
     Ok(warnings)
@@ -63,13 +65,13 @@ pub(super) fn complete(
     submission: &mut Submission,
     ids: &mut IdSource,
 ) -> Result<Vec<String>, Rejection> {
-    let mut warnings = rewrite_for_fork(cx, submission).map_err(Rejection::Conflict)?.lines();
+    let mut warnings = rewrite_for_fork(cx, submission).map_err(Rejection::conflict)?.lines();
     let completed = match submission {
         Submission::Deploy(_, DeployOptions { progress_deadline, .. }, _)
         | Submission::RollBackStack(_, _, progress_deadline, _)
             if progress_deadline.is_zero() =>
         {
-            Err(invalid("--progress-deadline must be longer than 0s"))
+            Err(Rejection::Invalid(InvalidRequest::ZeroDeadline))
         }
         Submission::CreateService(_, spec) => service(cx, None, spec, ids),
         Submission::UpdateService(id, _, spec) => {
@@ -86,7 +88,7 @@ pub(super) fn complete(
 fn rewrite_for_fork(
     cx: AdmissionContext<'_>,
     submission: &mut Submission,
-) -> Result<Notices, String> {
+) -> Result<Notices, ForkRefusal> {
     match submission {
         Submission::CreateService(_, spec) | Submission::UpdateService(_, _, spec) => {
             rewrite_service(cx.view, spec)
@@ -139,16 +141,13 @@ fn stack(
         provenance,
     } = stack;
     if name.is_empty() {
-        return Err(invalid("a stack needs a name"));
+        return Err(Rejection::Invalid(InvalidRequest::UnnamedStack));
     }
     if images_from == name {
-        return Err(invalid("--images-from needs another stack: a stack keeps its own images"));
+        return Err(Rejection::Invalid(InvalidRequest::OwnImages));
     }
     if !provenance.is_valid() {
-        return Err(invalid(format!(
-            "invalid commit or --message: a message must be one line of at most {MAX_TEXT_CHARS} \
-             characters"
-        )));
+        return Err(Rejection::Invalid(InvalidRequest::Provenance));
     }
     for count in [
         networks.len(),
@@ -158,8 +157,7 @@ fn stack(
         inactive_services.len(),
         external_volumes.len(),
     ] {
-        size_limits::check_count("", count)
-            .map_err(|fault| invalid(format!("stack is too large: a section{fault}")))?;
+        size_limits::check_count("", count).map_err(InvalidRequest::LargeStack)?;
     }
     let mut names = BTreeSet::new();
     let mut warnings = Notices::default();
@@ -168,7 +166,7 @@ fn stack(
         if names.insert(object.to_ascii_lowercase()) {
             Ok((kind, format!("{:.255}", it.name)))
         } else {
-            Err(invalid(format!("{object} is defined twice")))
+            Err(Rejection::Invalid(InvalidRequest::Duplicate { object }))
         }
     };
     for it in networks.iter_mut().filter(|it| !it.is_external) {
@@ -188,10 +186,10 @@ fn stack(
         let stored = cx.view.service_by_name(&spec.annotations.name).map(AsRef::as_ref);
         warnings.extend(within(kind, &object, service(cx, stored, spec, ids))?);
         if spec.annotations.stack() != name {
-            return Err(invalid(format!(
-                "service {} lacks the label of stack {name}",
-                spec.annotations.name
-            )));
+            return Err(Rejection::Invalid(InvalidRequest::NoStackLabel {
+                service: spec.annotations.name.to_owned(),
+                stack: name.clone(),
+            }));
         }
     }
     Ok(warnings.lines())
@@ -207,40 +205,40 @@ fn within(
     let notice = |text: &String| Notice::about(name, |name| format!("{kind} {name}: {text}"));
     match checked {
         Ok(warnings) => Ok(warnings.iter().map(notice).collect()),
-        Err(Rejection::Unsupported(text)) => {
-            Err(Rejection::Unsupported(format!("{object}: {text}")))
+        Err(Rejection::Unsupported(reason)) => {
+            Err(UnsupportedRequest::Within { object, reason: Box::new(reason) }.into())
         }
-        Err(other) => Err(invalid(format!("{object}: {other}"))),
+        Err(other) => Err(InvalidRequest::Within { object, reason: Box::new(other) }.into()),
     }
 }
 
-fn invalid(error: impl std::fmt::Display) -> Rejection {
-    Rejection::Invalid(error.to_string())
-}
-
-fn not_supported(field: Option<impl std::fmt::Display>) -> Result<(), Rejection> {
-    field.map_or(Ok(()), |it| Err(Rejection::Unsupported(format!("not supported yet: {it}"))))
+fn not_supported(field: Option<impl Into<String>>) -> Result<(), Rejection> {
+    field.map_or(Ok(()), |field| Err(UnsupportedRequest::Field { field: field.into() }.into()))
 }
 
 impl Submitted for ServiceSpec {
-    fn check_sizes(&self) -> Result<(), String> {
+    fn check_sizes(&self) -> Result<(), SizeError> {
         size_limits::check("swarm.v1.ServiceSpec", &v1::ServiceSpec::from(self))
     }
 
     fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
-        let missing: Vec<String> = unsupported(spec).iter().map(ToString::to_string).collect();
-        if missing.is_empty() { Ok(()) } else { Err(Rejection::Unsupported(missing.join("; "))) }
+        let features = unsupported(spec);
+        if features.is_empty() {
+            Ok(())
+        } else {
+            Err(UnsupportedRequest::Features { features }.into())
+        }
     }
 }
 
 impl Submitted for NetworkSpec {
-    fn check_sizes(&self) -> Result<(), String> {
+    fn check_sizes(&self) -> Result<(), SizeError> {
         size_limits::check("swarm.v1.NetworkSpec", &v1::NetworkSpec::from(self))
     }
 
     fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
         if spec.is_macvlan() {
-            macvlan::check(spec).map_err(invalid)?;
+            macvlan::check(spec).map_err(|why| InvalidRequest::Macvlan { why })?;
         }
         not_supported(unsupported_in_network(spec))
     }
@@ -248,7 +246,7 @@ impl Submitted for NetworkSpec {
 
 /// Validation bounds the data of secrets and configs.
 impl Submitted for SecretSpec {
-    fn check_sizes(&self) -> Result<(), String> {
+    fn check_sizes(&self) -> Result<(), SizeError> {
         size_limits::check("swarm.v1.SecretSpec", &v1::SecretSpec { data: None, ..self.into() })
     }
 
@@ -258,7 +256,7 @@ impl Submitted for SecretSpec {
 }
 
 impl Submitted for ConfigSpec {
-    fn check_sizes(&self) -> Result<(), String> {
+    fn check_sizes(&self) -> Result<(), SizeError> {
         size_limits::check(
             "swarm.v1.ConfigSpec",
             &v1::ConfigSpec { data: Vec::new(), ..self.into() },

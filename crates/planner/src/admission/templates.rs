@@ -6,6 +6,8 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 
+use super::refusal::{InvalidRequest, TemplateFault};
+
 /// The work of all templates in one request.
 const MAX_WORK: usize = 4 * Budget::SPEC.work;
 /// Bytes of a name in DNS.
@@ -13,21 +15,23 @@ const MAX_HOSTNAME: usize = 253;
 
 /// # Errors
 ///
-/// A message with the first field that has an invalid placeholder, or at which the budget ends.
-pub(super) fn check<'s>(mut specs: impl Iterator<Item = &'s ServiceSpec>) -> Result<(), String> {
+/// Names the first field that has an invalid placeholder, or at which the budget ends.
+pub(super) fn check<'s>(
+    mut specs: impl Iterator<Item = &'s ServiceSpec>,
+) -> Result<(), InvalidRequest> {
     let mut work = MAX_WORK;
     specs.try_for_each(|spec| {
         let budget = Budget { work: work.min(Budget::SPEC.work), ..Budget::SPEC };
         let name = &spec.annotations.name;
         let left = expand(spec, budget)
-            .map_err(|why| format!("service {name}: TaskTemplate.ContainerSpec.{why}"))?;
+            .map_err(|why| InvalidRequest::Template { service: name.to_owned(), fault: why })?;
         work -= budget.work - left.work;
         Ok(())
     })
 }
 
 /// Returns what is left of the budget.
-fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, String> {
+fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, TemplateFault> {
     let Some(container) = spec.task.container() else { return Ok(budget) };
     if container.hostname.is_empty() && !texts(container).any(|(_, _, text)| text.contains("{{")) {
         return Ok(budget);
@@ -35,15 +39,22 @@ fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, String> {
     let values = samples(spec);
     let expander = values.expander(budget);
     for (field, key, text) in texts(container) {
-        expander.fill(text).map_err(|why| format!("{field}{key}: {why}"))?;
+        expander
+            .fill(text)
+            .map_err(|why| TemplateFault::Unfilled { field: format!("{field}{key}"), why })?;
     }
     // Managers expand these names for each task, within a smaller budget.
     for mount in container.mounts.iter().filter(|it| it.kind == MountKind::Volume) {
-        values.fill(&mount.source).map_err(|why| format!("Mounts: {why}"))?;
+        values
+            .fill(&mount.source)
+            .map_err(|why| TemplateFault::Unfilled { field: "Mounts".to_owned(), why })?;
     }
-    match values.fill(&container.hostname).map_err(|why| format!("Hostname: {why}"))?.len() {
+    let hostname = values
+        .fill(&container.hostname)
+        .map_err(|why| TemplateFault::Unfilled { field: "Hostname".to_owned(), why })?;
+    match hostname.len() {
         0..=MAX_HOSTNAME => Ok(expander.remaining()),
-        bytes => Err(format!("Hostname: it has {bytes} bytes, and the limit is {MAX_HOSTNAME}")),
+        bytes => Err(TemplateFault::LongHostname { bytes, limit: MAX_HOSTNAME }),
     }
 }
 
@@ -94,7 +105,7 @@ mod tests {
         if let TaskRuntime::Container(container) = &mut spec.task.runtime {
             change(container);
         }
-        check([&spec].into_iter()).err()
+        check([&spec].into_iter()).err().map(|refusal| refusal.to_string())
     }
 
     fn mount(text: &str, place: fn(&mut Mount, String)) -> Vec<Mount> {

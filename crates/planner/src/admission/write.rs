@@ -8,6 +8,7 @@ use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::update::may_update;
 use swarm_types::{Change, Expect, Expected, Network, NetworkId, ObjectId, Service, ServiceId};
 
+use super::refusal::{RequestConflict, UnsupportedRequest};
 use super::{AdmissionContext, Rejection, screen};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{DeployPlan, is_revival, is_stack_stopped, stays_stopped};
@@ -60,7 +61,7 @@ impl Write {
         stored: &Service,
         mut spec: ServiceSpec,
     ) -> Result<Self, Rejection> {
-        may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
+        may_update(&stored.spec, &spec).map_err(UnsupportedRequest::Update)?;
         check_run(stored, &spec)?;
         let mut write = Self::of_stored(stored);
         let order =
@@ -98,7 +99,7 @@ impl Write {
         }
         let mut review = conflicts::review(&effect, cx.policy)?;
         if let Some(conflict) = review.conflicts.into_iter().next() {
-            return Err(Rejection::Conflict(conflict.message));
+            return Err(Rejection::conflict(conflict.reason));
         }
         let warnings = &mut review.warnings;
         warnings
@@ -120,8 +121,8 @@ fn check_run(stored: &Service, spec: &ServiceSpec) -> Result<(), Rejection> {
     if stored.is_stopped() && stored.job.is_some() && is_forced {
         let name = &stored.spec.annotations.name;
         let stack = stored.spec.annotations.stack();
-        let text = format!("job {name} is stopped: run `swarm stack start {stack}` first");
-        return Err(Rejection::Conflict(text));
+        let reason = RequestConflict::StoppedJob { name: name.to_owned(), stack: stack.to_owned() };
+        return Err(Rejection::conflict(reason));
     }
     Ok(())
 }

@@ -103,7 +103,7 @@ impl<'v> DeployDraft<'v> {
         let Some(request) = &self.stack.data_from else { return Ok(()) };
         let object = format!("cannot fork stack {}", request.fork.source);
         let copies = fork::copies::start(after, &self.stack.name, request, caller, ids, now)
-            .map_err(|message| DeployError::Conflict { object, message })?;
+            .map_err(|reason| DeployError::conflict(object, reason))?;
         self.release.changes.extend(copies.changes);
         self.release.objects.warnings.extend(copies.warnings);
         Ok(())
@@ -125,7 +125,10 @@ impl<'v> DeployDraft<'v> {
         let view = release.view;
         let progress_deadline = options.progress_deadline;
         if let Some(removal) = crate::stack_removal::in_progress(view, &stack.name) {
-            return Ok(DeployPlan { blocked_by: Some(removal), ..DeployPlan::default() });
+            return Ok(DeployPlan {
+                blocked_by: Some(removal.to_string()),
+                ..DeployPlan::default()
+            });
         }
         let provenance = stack.provenance.clone();
         let header = Header { origin, provenance, target_revision: None, progress_deadline };
@@ -142,7 +145,7 @@ impl<'v> DeployDraft<'v> {
         if may_interrupt_migration(view, &stack.name, &plan) {
             match jobs::no_migration_runs(view, &stack.name) {
                 Ok(expect) => plan.expect.extend(expect),
-                Err(migration) => plan.blocked_by = Some(migration),
+                Err(migration) => plan.blocked_by = Some(migration.to_string()),
             }
         }
         let unchanged = plan.objects.iter().filter(|it| it.action == DeployAction::Keep);

@@ -324,7 +324,7 @@ impl<'v> Step<'v> {
                 }
             }
             self.wake = self.wake.min(now.after(request_watch::INTERVAL));
-            match outcome.map_err(|why| RolloutFault::RequestsFailed { why }) {
+            match outcome.map_err(|why| RolloutFault::RequestsFailed { why: why.to_string() }) {
                 Ok(()) => {}
                 Err(fault) if entry.action == DeployAction::Keep => {
                     let changed =

@@ -13,6 +13,7 @@ use swarm_types::spec::stack::StackSpec;
 use swarm_types::text::nearest_name;
 
 use super::DeployError;
+use super::refusal::{DeployConflict, did_you_mean};
 use crate::facts::mounts::{Mounter, concurrency};
 use crate::volumes::members::slot_numbers;
 
@@ -26,22 +27,19 @@ pub(crate) fn check(
     let mut warnings = Notices::default();
     for spec in stack.services.iter().map(|it| &it.spec) {
         let Some(name) = first_missing(view, spec, &stack.external_volumes) else { continue };
-        let hint = suggestion(view, &name, &stack.name, caller)
-            .map(|it| format!("; did you mean {it}?"))
-            .unwrap_or_default();
+        let similar = suggestion(view, &name, &stack.name, caller);
         if spec.annotations.fields.compose_volumes {
-            let remedy = if caller.is_admin() {
-                format!("create it with `swarm volume create {name}`")
-            } else {
-                "remove `external: true` to start with an empty one".to_owned()
+            let reason = DeployConflict::NoExternalVolume {
+                volume: name,
+                may_create: caller.is_admin(),
+                similar,
             };
-            return Err(DeployError::Conflict {
-                object: format!("service {}", spec.annotations.name),
-                message: format!(
-                    "external volume {name} doesn't exist on any node: correct its name, or {remedy}{hint}"
-                ),
-            });
+            return Err(DeployError::conflict(
+                format!("service {}", spec.annotations.name),
+                reason,
+            ));
         }
+        let hint = did_you_mean(similar.as_deref());
         warnings.push(Notice::about(&name, |name| {
             format!("external volume {name} doesn't exist on any node, so it starts empty{hint}")
         }));

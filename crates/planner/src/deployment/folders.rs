@@ -11,6 +11,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Node, NodeId};
 
 use super::DeployError;
+use super::refusal::FolderRefusal;
 use crate::facts::constraint;
 use crate::facts::node_names::hostname;
 use crate::volumes::folders::Home;
@@ -37,9 +38,8 @@ impl FolderPlan {
         services: &[(&ServiceSpec, &str)],
         here: Option<NodeId>,
     ) -> Result<Self, DeployError> {
-        let conflict = |name: &str, message| DeployError::Conflict {
-            object: format!("service {name}"),
-            message,
+        let conflict = |name: &str, reason: FolderRefusal| {
+            DeployError::conflict(format!("service {name}"), reason)
         };
         let users: Vec<_> = services.iter().filter_map(|it| FolderUse::of_spec(it.0)).collect();
         let mut plan = Self::default();
@@ -95,17 +95,16 @@ impl FolderPlan {
         users: &[FolderUse<'_>],
         name: &str,
         target: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), FolderRefusal> {
         let user = users.iter().find(|it| it.service == name);
-        let user = user
-            .ok_or("no host folder or device ties it to a node: leave out --move-without-data")?;
+        let user = user.ok_or(FolderRefusal::NotTied)?;
         let is_named = |it: &Node| {
             it.id.as_str() == target
                 || it.description.hostname == target && !it.status.hostname_taken
         };
         let node = view.nodes().find(|it| is_named(it));
         if node.is_none() && target != ANY_NODE {
-            return Err(format!("node {target} does not exist: see `swarm node ls`"));
+            return Err(FolderRefusal::UnknownNode { target: target.to_owned() });
         }
         let source = Home::of(view, user).map(|it| it.host);
         let is_beside = |it: &FolderUse<'_>| {
@@ -136,7 +135,7 @@ impl FolderPlan {
         view: &Snapshot,
         user: &FolderUse<'_>,
         node: Option<&Node>,
-    ) -> Result<(), String> {
+    ) -> Result<(), FolderRefusal> {
         let name = user.service;
         let target = node.map_or("any node", hostname);
         match node {
@@ -144,12 +143,13 @@ impl FolderPlan {
                 self.write(user.tie(node.id, &node.description.hostname));
             }
             Some(_) => {
-                return Err(format!("the constraints of {name} exclude {target}: change them"));
+                return Err(FolderRefusal::Excluded {
+                    service: name.to_owned(),
+                    target: target.to_owned(),
+                });
             }
             None if user.needs_tie => {
-                return Err(format!(
-                    "{name} needs one node for its folders or devices: name that node"
-                ));
+                return Err(FolderRefusal::NeedsNode { service: name.to_owned() });
             }
             None => {}
         }
@@ -215,7 +215,7 @@ fn check_paths(
     users: &[FolderUse<'_>],
     user: &FolderUse<'_>,
     here: &Node,
-) -> Result<(), String> {
+) -> Result<(), FolderRefusal> {
     let ties = view.folder_ties(user.stack);
     let is_new = |folder: &&HostFolder| {
         ties.iter().flat_map(|tie| &tie.folders).all(|tied| !tied.overlaps(folder))
@@ -243,11 +243,12 @@ fn check_paths(
                     && Path::new(&old.path).file_name() == Path::new(&new.path).file_name()
             };
             let Some(old) = tie.folders.iter().find(is_same) else { continue };
-            return Err(format!(
-                "the mount {old} ties it to {}, but the files here name {}: deploy from the former \
-                 path, or, to leave the data behind, run `swarm up --move-without-data {}=NODE`",
-                tie.hostname, new.path, user.service
-            ));
+            return Err(FolderRefusal::PathChanged {
+                mount: old.to_string(),
+                host: tie.hostname.to_owned(),
+                path: new.path.to_owned(),
+                service: user.service.to_owned(),
+            });
         }
     }
     Ok(())

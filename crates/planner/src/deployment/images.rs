@@ -13,6 +13,7 @@ use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
 use swarm_types::{Deployment, Service};
 
+use super::refusal::ImageRefusal;
 use super::restore::spec_at_fork;
 use super::view::drifted_services;
 use super::{DeployError, is_undone, moved_tags, service_of};
@@ -33,12 +34,12 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices,
         let object = format!("service {}", file.spec.annotations.name);
         sources.push(match source(view, stack, file) {
             Ok(source) => source,
-            Err(message) if file.keeps_image => {
-                return Err(DeployError::Conflict { object, message });
+            Err(reason) if file.keeps_image => {
+                return Err(DeployError::conflict(object, reason));
             }
-            Err(message) => {
+            Err(reason) => {
                 warnings.push(Notice::about(&file.spec.annotations.name, |name| {
-                    format!("service {name} gets the image that its file names: {message}")
+                    format!("service {name} gets the image that its file names: {reason}")
                 }));
                 None
             }
@@ -56,21 +57,17 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices,
 
 /// Refuses a stack whose services do not run a completed revision.
 fn check_tested(view: &Snapshot, stack: &str) -> Result<(), DeployError> {
-    let cause = match newest(view, stack) {
-        None => "it has no revision".to_owned(),
+    let reason = match newest(view, stack) {
+        None => ImageRefusal::NoRevision,
         Some(it) if it.status.state != DeploymentState::Completed => {
-            format!("its revision {} has not completed ({})", it.revision, it.status.state.as_str())
+            ImageRefusal::Incomplete { revision: it.revision, state: it.status.state.as_str() }
         }
         Some(it) => match drifted_services(view, it).join(", ") {
             names if names.is_empty() => return Ok(()),
-            names => format!("these services were changed after revision {}: {names}", it.revision),
+            names => ImageRefusal::Drifted { revision: it.revision, names },
         },
     };
-    let message = format!("{cause}; deploy that stack first");
-    Err(DeployError::Conflict {
-        object: format!("cannot take the images of stack {stack}"),
-        message,
-    })
+    Err(DeployError::conflict(format!("cannot take the images of stack {stack}"), reason))
 }
 
 /// The stored spec whose image the service gets; `None` if the request names the image.
@@ -78,30 +75,23 @@ fn source(
     view: &Snapshot,
     stack: &StackSpec,
     file: &StackServiceSpec,
-) -> Result<Option<ServiceSpec>, String> {
+) -> Result<Option<ServiceSpec>, ImageRefusal> {
     let source = match stack.images_from.as_str() {
         "" if stack.data_from.is_some() => match forked(view, stack, file) {
             Some(source) => source,
             None if file.keeps_image => {
-                return Err("the fork's source has no image for it; add --build".to_owned());
+                return Err(ImageRefusal::NotInSource);
             }
             None => return Ok(None),
         },
         "" if !file.keeps_image => return Ok(None),
-        "" => spec_with_image(view, &stack.name, &file.spec).cloned().ok_or_else(|| {
-            format!(
-                "the stack has no image {}; build it with `swarm up --build`",
-                file.spec.image()
-            )
-        })?,
+        "" => spec_with_image(view, &stack.name, &file.spec)
+            .cloned()
+            .ok_or_else(|| ImageRefusal::NotBuilt { image: file.spec.image().to_owned() })?,
         other => promoted(view, other, &stack.name, file)?.clone(),
     };
     if !may_take(view, stack, &file.spec, &source) {
-        return Err(format!(
-            "it gets host access, and a deployer may have chosen the image of service {}; build it \
-             again with `swarm up --build`",
-            source.annotations.name
-        ));
+        return Err(ImageRefusal::HostAccess { service: source.annotations.name.to_owned() });
     }
     Ok(Some(source))
 }
@@ -143,16 +133,19 @@ fn promoted<'v>(
     other: &str,
     stack: &str,
     file: &StackServiceSpec,
-) -> Result<&'v ServiceSpec, String> {
+) -> Result<&'v ServiceSpec, ImageRefusal> {
     let own = &file.spec.annotations.name;
     let name = format!("{other}{}", own.strip_prefix(stack).unwrap_or(own));
     let source = service_of(view, other, &name).and_then(|it| released_spec(view, it));
-    let source = source.ok_or_else(|| format!("stack {other} has released no service {name}"))?;
+    let source = source.ok_or_else(|| ImageRefusal::NotReleased {
+        stack: other.to_owned(),
+        service: name.clone(),
+    })?;
     let is_build = file.keeps_image && source.build_digest().is_some();
     if is_build || source.has_pinned_image_of(&file.spec) {
         return Ok(source);
     }
-    Err(format!("service {name} runs another image, {}", source.image()))
+    Err(ImageRefusal::OtherImage { service: name, image: source.image().to_owned() })
 }
 
 /// The spec of a service in the release that its stack runs. A rollback leaves the newer spec of a job in

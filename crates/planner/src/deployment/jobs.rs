@@ -7,6 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
 use swarm_types::{Expect, Expected, ObjectId, Service};
 
+use super::refusal::RunningMigration;
 use crate::facts::node_names::removal_command;
 use crate::facts::one_shot::{is_cancelled, is_migration};
 use crate::facts::stack::services_of;
@@ -27,8 +28,11 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
 ///
 /// # Errors
 ///
-/// A sentence about a migration that runs, or may run on a node that is down.
-pub(crate) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expect>, String> {
+/// A migration that runs, or may run on a node that is down.
+pub(crate) fn no_migration_runs(
+    view: &Snapshot,
+    stack: &str,
+) -> Result<Vec<Expect>, RunningMigration> {
     let mut expect = Vec::new();
     let services = services_of(view, stack).into_iter();
     for (name, service) in services.filter(|(_, service)| is_migration(view, service)) {
@@ -38,15 +42,12 @@ pub(crate) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
             let node = task.node.and_then(|node| view.node(&node));
             let host = node.map_or("a removed node", |node| &node.description.hostname);
             return Err(match node {
-                Some(node) if view.is_lost(task) => format!(
-                    "migration {name} may still run on {host}, which is down; if the node does not \
-                     return, run `{}`",
-                    removal_command(view, node)
-                ),
-                _ => format!(
-                    "migration {name} runs on {host}; wait for its end, or if it hangs, run `swarm service \
-                     rm {name}` (may leave its data half migrated)"
-                ),
+                Some(node) if view.is_lost(task) => RunningMigration::OnLostNode {
+                    name: name.to_string(),
+                    host: host.to_owned(),
+                    command: removal_command(view, node),
+                },
+                _ => RunningMigration::Running { name: name.to_string(), host: host.to_owned() },
             });
         }
     }

@@ -27,6 +27,7 @@ mod objects;
 mod old_secrets;
 mod partial;
 pub(crate) mod previous;
+pub(crate) mod refusal;
 mod release;
 mod renames;
 mod replaced_binds;
@@ -46,6 +47,8 @@ use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{DataEffect, DeploymentState, PlannedObject, RolloutState};
 use swarm_types::update::NotUpdatable;
 use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, Service};
+
+use crate::deployment::refusal::{DeployConflict, NoTarget};
 
 pub use convergence::service_progress;
 pub(crate) use deploy::{DeployDraft, is_revival};
@@ -140,20 +143,20 @@ pub enum DeployError {
         reason: NotUpdatable,
     },
     /// An object does not fit the other objects, or the hosts.
-    #[error("{object}: {message}")]
+    #[error("{object}: {reason}")]
     Conflict {
         /// Its kind and name.
         object: String,
         /// The problem, and what to do.
-        message: String,
+        reason: Box<DeployConflict>,
     },
     /// There is no state to return to.
-    #[error("stack {stack} cannot be rolled back: {message}")]
+    #[error("stack {stack} cannot be rolled back: {reason}")]
     NoRollbackTarget {
         /// Its name.
         stack: String,
         /// The reason, and what to do.
-        message: String,
+        reason: NoTarget,
     },
     /// An automatic rollback needs a right that the user of the deployment has lost.
     #[error(transparent)]
@@ -161,6 +164,12 @@ pub enum DeployError {
     /// The state would refuse the changes.
     #[error(transparent)]
     Refused(#[from] Refusal),
+}
+
+impl DeployError {
+    fn conflict(object: String, reason: impl Into<DeployConflict>) -> Self {
+        Self::Conflict { object, reason: Box::new(reason.into()) }
+    }
 }
 
 /// The service of that name, if it belongs to the stack.

@@ -18,6 +18,7 @@ use swarm_types::spec::task::{Platform, TaskRuntime};
 use swarm_types::{Node, Role, ServiceId, Volume};
 
 use super::images::{gets_host_access, may_take, released_spec};
+use super::refusal::DeployConflict;
 use super::{DeployError, service_of};
 use crate::facts::constraint;
 use crate::facts::stack::services_of;
@@ -261,12 +262,7 @@ fn doubt(
 }
 
 fn untrusted(spec: &ServiceSpec, held: Held<'_>, doubt: &str) -> DeployError {
-    DeployError::Conflict {
-        object: format!("service {}", spec.annotations.name),
-        message: format!(
-            "{doubt}; to keep that image, write `image: {}` in the file, or take the registry's \
-             with `swarm up --pull`",
-            held.image()
-        ),
-    }
+    let reason =
+        DeployConflict::UntrustedImage { doubt: doubt.to_owned(), image: held.image().to_owned() };
+    DeployError::conflict(format!("service {}", spec.annotations.name), reason)
 }

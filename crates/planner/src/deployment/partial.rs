@@ -8,6 +8,7 @@ use swarm_types::object::deployment::{
 use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
+use super::refusal::DeployConflict;
 use super::{DeployError, DeploymentState, service_of};
 use crate::facts::one_shot::{is_cancelled, is_undone};
 use crate::facts::slots::{ServiceSlots, is_finished};
@@ -33,11 +34,8 @@ pub(super) fn check_shared_payloads(
         let users = Vec::from_iter(users.map(|it| it.spec.annotations.name.as_str())).join(", ");
         if !users.is_empty() {
             let object = format!("{} {name}", after.kind());
-            let message = format!(
-                "it has new data, and is also used by {users}: also name those services in \
-                 `swarm up`, or name no service to deploy all"
-            );
-            return Err(DeployError::Conflict { object, message });
+            let reason = DeployConflict::SharedVersion { users };
+            return Err(DeployError::conflict(object, reason));
         }
     }
     Ok(())
@@ -65,14 +63,13 @@ pub(super) fn check_unnamed(
     stack: &StackSpec,
     objects: &[PlannedObject],
 ) -> Result<(), DeployError> {
-    let refuse = |name: &str, cause: &str| {
-        let message = format!("{cause}: add it to the services of `swarm up`, or name no service");
-        Err(DeployError::Conflict { object: format!("service {name}"), message })
+    let refuse = |name: &str, reason: DeployConflict| {
+        Err(DeployError::conflict(format!("service {name}"), reason))
     };
     let failed = newest(view, &stack.name).filter(|it| it.status.state == DeploymentState::Failed);
     for (entry, status) in failed.iter().flat_map(|it| it.entries()) {
         if !is_named(stack, &entry.name) && has_unproven_spec(view, stack, entry, status.state) {
-            return refuse(&entry.name, "its last release has not completed");
+            return refuse(&entry.name, DeployConflict::UnnamedUnproven);
         }
     }
     let changed = objects.iter().filter(|it| it.action != DeployAction::Keep);
@@ -80,7 +77,7 @@ pub(super) fn check_unnamed(
     for dependency in needed.filter(|it| it.condition == DependencyCondition::Completed) {
         let Some(job) = view.service_by_name(&dependency.service) else { continue };
         if !is_named(stack, &dependency.service) && needs_another_run(view, job) {
-            return refuse(&dependency.service, "this migration has not completed");
+            return refuse(&dependency.service, DeployConflict::UnnamedMigration);
         }
     }
     Ok(())

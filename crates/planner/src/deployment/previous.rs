@@ -9,6 +9,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
 use super::is_undone;
+use super::refusal::NoTarget;
 use super::restore::may_have_damaged_data;
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
@@ -17,8 +18,8 @@ use super::restore::may_have_damaged_data;
 ///
 /// # Errors
 ///
-/// A sentence if all completed revisions have the present specs.
-pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployment>, String> {
+/// Refuses if all completed revisions have the present specs.
+pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployment>, NoTarget> {
     let Some((last, earlier)) = all.split_last() else { return Ok(None) };
     let has_completed = |it: &Deployment| it.status.state == DeploymentState::Completed;
     let has_rotated_since = |revision: u64| {
@@ -36,11 +37,7 @@ pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployme
         return Ok(Some(other));
     }
     if has_completed(last) {
-        return Err(format!(
-            "all its completed revisions are identical to what is deployed now; see \
-             `swarm stack status --all {}`",
-            last.stack()
-        ));
+        return Err(NoTarget::AllIdentical { stack: last.stack().to_owned() });
     }
     Ok(Some(newest))
 }

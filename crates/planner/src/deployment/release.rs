@@ -240,8 +240,8 @@ impl<'v> Release<'v> {
         let mut effect = Effect::of(self.view, &self.all_changes())?.with_files(Files { entries });
         effect.declarer = self.declarer;
         let mut review = review(&effect, policy)?;
-        if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
-            return Err(DeployError::Conflict { object, message });
+        if let Some(Conflict { object, reason }) = review.conflicts.drain(..).next() {
+            return Err(DeployError::conflict(object, reason));
         }
         Ok(review)
     }

@@ -107,8 +107,12 @@ impl Look<'_> {
     ///
     /// # Errors
     ///
-    /// A sentence with the counts, if the release has failed.
-    pub(super) fn advance(&self, watch: &mut RequestWatch, phase: Phase) -> Result<(), String> {
+    /// The counts, if the release has failed.
+    pub(super) fn advance(
+        &self,
+        watch: &mut RequestWatch,
+        phase: Phase,
+    ) -> Result<(), LimitExceeded> {
         let limit = self.limit;
         let now = self.now;
         if let Some(why) = self.login_fault() {
@@ -148,13 +152,22 @@ impl Look<'_> {
     }
 }
 
+/// The release fails clearly more requests than its limit allows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{limit} is exceeded: {after} got a 5xx or no answer, and {before} before the release")]
+pub(super) struct LimitExceeded {
+    limit: ErrorLimit,
+    before: Tally,
+    after: Tally,
+}
+
 /// The warning of a release that passes, or the failure.
 fn conclusion(
     finding: Finding,
     limit: ErrorLimit,
     before: Tally,
     after: Tally,
-) -> Result<String, String> {
+) -> Result<String, LimitExceeded> {
     let counts = format!("{after} got a 5xx or no answer, and {before} before the release");
     match finding {
         Finding::WithinLimit => Ok(String::new()),
@@ -167,7 +180,7 @@ fn conclusion(
         Finding::NotClearlyWorse => {
             Ok(format!("{limit} is exceeded, but the release is not clearly worse: {counts}"))
         }
-        Finding::Worse | Finding::FarWorse => Err(format!("{limit} is exceeded: {counts}")),
+        Finding::Worse | Finding::FarWorse => Err(LimitExceeded { limit, before, after }),
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::OperationWarning;
+use swarm_types::fault::{OperationFault, OperationWarning};
 use swarm_types::fork::ForkRequest;
 use swarm_types::history::StackRevision;
 use swarm_types::image::distinctive;
@@ -24,6 +24,7 @@ use swarm_types::{
 };
 
 use super::previous::is_failed_release;
+use super::refusal::NoTarget;
 use super::release::Release;
 use super::rollback::{Resolved, draft_resolved, earlier_spec};
 use super::rollback_rules::keeps_image;
@@ -46,14 +47,22 @@ const MAX_POINT_DELAY: Duration = Duration::from_secs(60);
 pub(crate) fn add_specs(
     builder: &mut PlanBuilder<'_>,
     operation: &Operation,
+    switch: VolumeDecision,
+) -> Result<VolumeDecision, OperationFault> {
+    with_specs(builder, operation, switch)
+        .map_err(|error| OperationFault::SpecsRefused { why: error.to_string() })
+}
+
+fn with_specs(
+    builder: &mut PlanBuilder<'_>,
+    operation: &Operation,
     mut switch: VolumeDecision,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, DeployError> {
     let Some(restore) = operation.stack_restore() else { return Ok(switch) };
     let view = builder.view;
     let now = builder.now;
-    let switched = view.after(&switch.changes).map_err(|it| it.to_string())?;
-    let plan = plan_specs(&switched, operation.id, restore, builder.ids(), now);
-    let plan = plan.map_err(|it| it.to_string())?;
+    let switched = view.after(&switch.changes)?;
+    let plan = plan_specs(&switched, operation.id, restore, builder.ids(), now)?;
     // Only a user's order lets an older image start on a volume.
     let origin = Origin {
         caller: restore.caller.clone(),
@@ -65,9 +74,9 @@ pub(crate) fn add_specs(
     switch.changes.extend(image_orders(view, &restore.name));
     switch.changes.extend(plan.changes);
     switch.expect.extend(plan.expect);
-    let effect = Effect::of(view, &switch.changes).map_err(|it| it.to_string())?;
+    let effect = Effect::of(view, &switch.changes)?;
     if let Some(deployment) = effect.after.deployment(&deployment_id(operation.id)) {
-        check_rollback(&effect, deployment).map_err(|it| it.to_string())?;
+        check_rollback(&effect, deployment)?;
     }
     Ok(switch)
 }
@@ -148,8 +157,8 @@ impl<'v> Moment<'v> {
         if let Some(revision) = restore.revision
             && moment.target.is_none()
         {
-            let message = format!("revision {} is no longer recorded", revision.number);
-            return Err(DeployError::NoRollbackTarget { stack: restore.name.clone(), message });
+            let reason = NoTarget::Forgotten { revision: revision.number };
+            return Err(DeployError::NoRollbackTarget { stack: restore.name.clone(), reason });
         }
         Ok(Self { is_before_release: restore.is_before_release, ..moment })
     }

@@ -28,12 +28,11 @@ pub(super) use automatic::after_failure;
 
 use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
+use super::refusal::NoTarget;
 use super::release::{Header, Release};
 use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
-use super::{
-    DeployError, DeploymentOrigin, REVISION_LIMIT, declarations, old_secrets, previous, service_of,
-};
+use super::{DeployError, DeploymentOrigin, declarations, old_secrets, previous, service_of};
 use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::{is_same_release, newest, services_of};
 use crate::volumes::images::{order_again, return_warning, unrecorded_return_warning};
@@ -74,7 +73,7 @@ pub(crate) fn draft_rollback<'v>(
     now: ClusterTime,
 ) -> Result<(Release<'v>, Header), DeployError> {
     let resolved = Resolved::of(view, stack, target)
-        .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
+        .map_err(|reason| DeployError::NoRollbackTarget { stack: stack.to_owned(), reason })?;
     draft_resolved(view, stack, resolved, progress_deadline, origin, ids, now)
 }
 
@@ -224,7 +223,7 @@ pub(super) struct Resolved {
 }
 
 impl Resolved {
-    fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, String> {
+    fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, NoTarget> {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
         let target = match target {
             RollbackTarget::Specs(specs, undone) => {
@@ -234,14 +233,14 @@ impl Resolved {
             RollbackTarget::Revision(revision) => Some(*completed_revision(&all, stack, revision)?),
         };
         let Some(last) = all.last() else {
-            return Err("no deploy of it is recorded; deploy its earlier files".to_owned());
+            return Err(NoTarget::NeverDeployed);
         };
         let earlier = |name: &str, spec: Option<&ServiceSpec>| {
             (name.to_owned(), earlier_spec(view, stack, name, spec))
         };
         let Some(target) = target else {
             if last.is_first {
-                return Err("no earlier deploy completed; `swarm stack rm` removes it".to_owned());
+                return Err(NoTarget::FirstDeploy);
             }
             // The stack is older than its recorded deployments.
             let changed = last.services.iter().filter(|it| it.action != DeployAction::Keep);
@@ -283,24 +282,21 @@ pub(super) fn earlier_spec(
 ///
 /// # Errors
 ///
-/// A sentence that says why a rollback cannot return to that revision.
+/// Why a rollback cannot return to that revision.
 fn completed_revision<'a, 'v>(
     all: &'a [&'v Deployment],
     stack: &str,
     revision: u64,
-) -> Result<&'a &'v Deployment, String> {
-    let cause = match all.iter().find(|it| it.revision == revision) {
-        Some(it) if it.status.state == DeploymentState::Completed => return Ok(it),
-        Some(it) => format!("has not completed (its state is {})", it.status.state.as_str()),
-        None if all.last().is_some_and(|newest| newest.revision > revision) => format!(
-            "was removed from the history, by the limit of {REVISION_LIMIT} revisions or \
-             by `swarm stack forget`"
-        ),
-        None => "does not exist".to_owned(),
-    };
-    Err(format!(
-        "revision {revision} {cause}; choose a completed one from `swarm stack status --all {stack}`"
-    ))
+) -> Result<&'a &'v Deployment, NoTarget> {
+    let stack = stack.to_owned();
+    match all.iter().find(|it| it.revision == revision) {
+        Some(it) if it.status.state == DeploymentState::Completed => Ok(it),
+        Some(it) => Err(NoTarget::Incomplete { stack, revision, state: it.status.state }),
+        None if all.last().is_some_and(|newest| newest.revision > revision) => {
+            Err(NoTarget::Removed { stack, revision })
+        }
+        None => Err(NoTarget::Unknown { stack, revision }),
+    }
 }
 
 /// Whether the number of replicas comes from a user and not from the deployment, which wrote `written`.

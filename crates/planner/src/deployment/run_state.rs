@@ -13,6 +13,7 @@ use swarm_types::{
 
 use super::deploy::is_revival;
 use super::jobs::no_migration_runs;
+use super::refusal::RunStateBlocker;
 use crate::facts::stack::{newest, services_of};
 use crate::review::effect::Effect;
 use crate::review::writers::beside_repairs;
@@ -37,8 +38,8 @@ pub enum RunStateError {
     #[error("nothing found in stack: {0}")]
     NotFound(String),
     /// A migration, a restore, a one-off command or the removal of the stack must end first.
-    #[error("{0}")]
-    Busy(String),
+    #[error(transparent)]
+    Busy(#[from] RunStateBlocker),
 }
 
 /// Plans `swarm stack stop`.
@@ -52,7 +53,7 @@ pub fn stop_stack(view: &Snapshot, stack: &str) -> Result<RunStatePlan, RunState
     if services.is_empty() {
         return Ok(RunStatePlan::default());
     }
-    let busy = |why| RunStateError::Busy(format!("stack {stack} was not stopped: {why}"));
+    let busy = |migration| RunStateBlocker::Migration { stack: stack.to_owned(), migration };
     let expect = no_migration_runs(view, stack).map_err(busy)?;
     let changes = services.iter().map(|it| Change::SetRunState(it.id, RunState::Stopped));
     let changes = Vec::from_iter(changes);
@@ -84,11 +85,17 @@ pub fn start_stack(
         }
         plan.changes.push(Change::SetRunState(service.id, RunState::Starting));
     }
-    let busy = |why| RunStateError::Busy(format!("stack {stack} was not started: {why}"));
-    let effect = Effect::of(view, &plan.changes).map_err(|it| busy(it.to_string()))?;
+    let effect = Effect::of(view, &plan.changes).map_err(|refusal| RunStateBlocker::Refused {
+        stack: stack.to_owned(),
+        reason: Box::new(refusal),
+    })?;
     for writer in beside_repairs(&effect, &effect.after) {
         if writer.is_same_program {
-            return Err(busy(writer.refusal()));
+            return Err(RunStateBlocker::Writers {
+                stack: stack.to_owned(),
+                reason: Box::new(writer.refusal()),
+            }
+            .into());
         }
         plan.warnings.push(writer.warning());
     }
@@ -114,11 +121,7 @@ pub(crate) fn stays_stopped(service: &Service) -> Option<Notice> {
 
 /// The services that stop and start with the stack. As in Compose, a user's one-off command continues.
 fn members<'v>(view: &'v Snapshot, stack: &str) -> Result<Vec<&'v Service>, RunStateError> {
-    if let Some(why) =
-        stack_removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
-    {
-        return Err(RunStateError::Busy(why));
-    }
+    stack_removal::check_settled(view, stack).map_err(RunStateBlocker::Stack)?;
     let all = Vec::from_iter(services_of(view, stack).into_values().filter(|it| !it.is_attached()));
     // Services outside of any stack have the empty name.
     if stack.is_empty() || all.is_empty() {

@@ -10,6 +10,8 @@ use prost::Message;
 use prost_reflect::{DescriptorError, DescriptorPool, DynamicMessage, Value};
 use swarm_proto::v1;
 
+use super::size_error::{Excess, SizeError};
+
 /// Bytes of one spec, without the data of a secret or config.
 const MAX_SPEC: usize = 256 << 10;
 /// Bytes of a text by default: `PATH_MAX`.
@@ -46,38 +48,36 @@ fn max_items(field: &str) -> usize {
 ///
 /// # Errors
 ///
-/// A message with the path of the field and its limit. It never has the value, which may be secret.
-pub(crate) fn check(name: &str, message: &impl Message) -> Result<(), String> {
+/// Names the path of the field and its limit. It never has the value, which may be secret.
+pub(crate) fn check(name: &str, message: &impl Message) -> Result<(), SizeError> {
     let bytes = message.encoded_len();
     if bytes > MAX_SPEC {
-        return Err(format!(
-            "spec is too large: it has {bytes} bytes, and the limit is {MAX_SPEC}; put long texts into \
-             a config or into the image"
-        ));
+        return Err(SizeError::TooLarge { bytes, limit: MAX_SPEC });
     }
-    let schema = SCHEMA.as_ref().map_err(ToString::to_string)?;
-    let descriptor = schema.get_message_by_name(name).ok_or("the protocol has no such spec")?;
+    let schema = SCHEMA.as_ref().map_err(|error| SizeError::Schema { why: error.to_string() })?;
+    let descriptor = schema.get_message_by_name(name).ok_or(SizeError::UnknownSpec)?;
     let message = DynamicMessage::decode(descriptor, &*message.encode_to_vec());
-    let checked = check_value("", &Value::Message(message.map_err(|error| error.to_string())?));
-    checked.map_err(|fault| format!("invalid spec: {}", fault.trim_start_matches('.')))
+    let message = message.map_err(|error| SizeError::Undecodable { why: error.to_string() })?;
+    check_value("", &Value::Message(message))
+        .map_err(|found| SizeError::Field { field: found.path.join("."), excess: found.excess })
 }
 
 /// The bounds of a mount, for the labels of `volume update`.
-pub(crate) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
+pub(crate) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(), SizeError> {
     let volume = Some(v1::VolumeOptions { labels: labels.clone(), ..Default::default() });
     check("swarm.v1.Mount", &v1::Mount { volume, ..Default::default() })
 }
 
 /// The error is the rest of the path, and the fault.
-fn check_value(field: &str, value: &Value) -> Result<(), String> {
+fn check_value(field: &str, value: &Value) -> Result<(), FieldExcess> {
     match value {
         // Admission replaces these by what the labels say.
         Value::Message(_) if field == "fields" => Ok(()),
         Value::Message(it) if field == "volume" && it.encoded_len() > MAX_VOLUME => {
-            Err(format!(" has more than {MAX_VOLUME} bytes of labels and options"))
+            Err(Excess::VolumeBytes { limit: MAX_VOLUME }.into())
         }
         Value::Message(message) => message.fields().try_for_each(|(field, value)| {
-            check_value(field.name(), value).map_err(|fault| format!(".{}{fault}", field.name()))
+            check_value(field.name(), value).map_err(|found| found.within(field.name()))
         }),
         Value::List(items) => {
             check_count(field, items.len())?;
@@ -90,27 +90,49 @@ fn check_value(field: &str, value: &Value) -> Result<(), String> {
                 check_value("value", value)
             })
         }
-        Value::String(text) => match field {
-            "env" | "command" | "args" | "test" => check_text(text, MAX_ARGUMENT, LINES),
-            "value" => check_text(text, MAX_VALUE, LINES),
-            "aliases" => check_text(text, 255, &[]),
-            _ => check_text(text, MAX_TEXT, &[]),
-        },
+        Value::String(text) => {
+            let checked = match field {
+                "env" | "command" | "args" | "test" => check_text(text, MAX_ARGUMENT, LINES),
+                "value" => check_text(text, MAX_VALUE, LINES),
+                "aliases" => check_text(text, 255, &[]),
+                _ => check_text(text, MAX_TEXT, &[]),
+            };
+            checked.map_err(FieldExcess::from)
+        }
         _ => Ok(()),
     }
 }
 
-pub(crate) fn check_count(field: &str, count: usize) -> Result<(), String> {
+pub(crate) fn check_count(field: &str, count: usize) -> Result<(), Excess> {
     let max = max_items(field);
-    if count > max { Err(format!(" has {count} items, and the limit is {max}")) } else { Ok(()) }
+    if count > max { Err(Excess::Items { count, limit: max }) } else { Ok(()) }
 }
 
 /// Refuses control characters outside the `allowed` sequences, because Docker's clients print text unescaped.
-fn check_text(text: &str, max: usize, allowed: &[&str]) -> Result<(), String> {
+fn check_text(text: &str, max: usize, allowed: &[&str]) -> Result<(), Excess> {
     if text.len() > max {
-        return Err(format!(" has a value of {} bytes, and the limit is {max}", text.len()));
+        return Err(Excess::TextBytes { bytes: text.len(), limit: max });
     }
     let is_allowed = |at: usize| allowed.iter().any(|it| text[at..].starts_with(it));
     let control = text.char_indices().find(|(at, it)| it.is_control() && !is_allowed(*at));
-    control.map_or(Ok(()), |(_, it)| Err(format!(" has the control character {it:?}; remove it")))
+    control.map_or(Ok(()), |(_, it)| Err(Excess::ControlCharacter { character: it }))
+}
+
+/// An excess, and the fields that lead to it, outermost first.
+struct FieldExcess {
+    path: Vec<String>,
+    excess: Excess,
+}
+
+impl FieldExcess {
+    fn within(mut self, field: &str) -> Self {
+        self.path.insert(0, field.to_owned());
+        self
+    }
+}
+
+impl From<Excess> for FieldExcess {
+    fn from(excess: Excess) -> Self {
+        Self { path: Vec::new(), excess }
+    }
 }

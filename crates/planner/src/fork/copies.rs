@@ -12,9 +12,11 @@ use swarm_types::volume_policy::SHARED_LABEL;
 use swarm_types::{ClusterTime, IdSource, Volume, VolumeId};
 
 use super::names::Names;
+use super::refusal::ForkRefusal;
 use crate::facts::size_limits;
 use crate::volumes::VolumeDecision;
 use crate::volumes::creation::blank_volume;
+use crate::volumes::operations::refusal::OperationRefusal;
 use crate::volumes::operations::restore::{RestoreRequest, start_restore};
 
 /// Checks that `stack` can become a fork, and returns the names of its copied volumes.
@@ -22,29 +24,27 @@ pub(super) fn check(
     view: &Snapshot,
     stack: &str,
     request: &ForkRequest,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, ForkRefusal> {
     let source = request.fork.source.as_str();
     if source == stack {
-        return Err(format!(
-            "a fork of stack {source} needs another name, as in `swarm up -p rescue`"
-        ));
+        return Err(ForkRefusal::SameName { origin: source.to_owned() });
     }
     if let Some(fork) = view.fork_of(source) {
-        return Err(format!("stack {source} is a fork itself: use --data-from {}", fork.source));
+        return Err(ForkRefusal::ForkOfFork {
+            stack: source.to_owned(),
+            origin: fork.source.to_owned(),
+        });
     }
     if let Some(object) = first_object(view, stack) {
-        let advice = match view.fork_of(stack) {
-            Some(_) => {
-                "to update this fork, leave out --data-from; for new data, choose another name"
-            }
-            None => "choose another name",
-        };
-        return Err(format!("--data-from needs a new stack, but {stack} has {object}: {advice}"));
+        return Err(ForkRefusal::NotNew {
+            stack: stack.to_owned(),
+            object,
+            is_fork: view.fork_of(stack).is_some(),
+        });
     }
-    size_limits::check_count("", request.states.len())
-        .map_err(|it| format!("the volume list{it}"))?;
+    size_limits::check_count("", request.states.len()).map_err(ForkRefusal::TooManyVolumes)?;
     if request.states.is_empty() {
-        return Err(format!("stack {source:.255} has no saved data to copy"));
+        return Err(ForkRefusal::NoData { origin: source.to_owned() });
     }
     let names = Names { fork: stack, source };
     let mut copies = Vec::new();
@@ -54,10 +54,7 @@ pub(super) fn check(
             || view.volume_by_name(&name).is_some()
             || view.nodes_reporting(&name).next().is_some();
         if is_taken || !is_volume_name(&name) {
-            return Err(format!(
-                "cannot copy volume {:.255}: the name {name:.255} is taken or invalid",
-                state.volume
-            ));
+            return Err(ForkRefusal::CopyName { volume: state.volume.to_owned(), name });
         }
         copies.push(name);
     }
@@ -86,7 +83,7 @@ pub(crate) fn start(
     caller: &Caller,
     ids: &mut IdSource,
     now: ClusterTime,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationRefusal> {
     let mut copies = Vec::new();
     for state in &request.states {
         let volume = new_volume(view, ids.draw(), stack, request, &state.volume);

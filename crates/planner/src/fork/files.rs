@@ -18,9 +18,9 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{StackNetwork, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::volume_names::{PLACEHOLDER, SLOT};
-use swarm_types::volume_policy::HISTORY_LABEL;
 
 use super::names::Names;
+use super::refusal::ForkRefusal;
 use super::{copies, payloads};
 use crate::facts::isolation::may_name;
 use crate::facts::mounts::is_unmanaged;
@@ -36,7 +36,7 @@ pub(crate) fn rewrite_stack(
     view: &Snapshot,
     caller: &Caller,
     stack: &mut StackSpec,
-) -> Result<Notices, String> {
+) -> Result<Notices, ForkRefusal> {
     let requested = stack.data_from.as_ref().map(|it| &it.fork);
     let Some(fork) = requested.or_else(|| view.fork_of(&stack.name)).cloned() else {
         stack.services.iter().try_for_each(|it| refuse_record(&it.spec))?;
@@ -58,7 +58,10 @@ pub(crate) fn rewrite_stack(
 }
 
 /// Rewrites a single service if its stack is a fork. Returns warnings.
-pub(crate) fn rewrite_service(view: &Snapshot, spec: &mut ServiceSpec) -> Result<Notices, String> {
+pub(crate) fn rewrite_service(
+    view: &Snapshot,
+    spec: &mut ServiceSpec,
+) -> Result<Notices, ForkRefusal> {
     let stack = spec.annotations.labels.get(NAMESPACE_LABEL).cloned().unwrap_or_default();
     let Some(fork) = view.fork_of(&stack) else {
         return refuse_record(spec).map(|()| Notices::default());
@@ -68,14 +71,11 @@ pub(crate) fn rewrite_service(view: &Snapshot, spec: &mut ServiceSpec) -> Result
     Ok(rewrite.warnings)
 }
 
-fn refuse_record(spec: &ServiceSpec) -> Result<(), String> {
+fn refuse_record(spec: &ServiceSpec) -> Result<(), ForkRefusal> {
     let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
     let of_volumes = mounts.filter_map(|it| it.volume.as_ref()).map(|it| &it.labels);
     if of_volumes.chain([&spec.annotations.labels]).any(|it| it.contains_key(SOURCE_LABEL)) {
-        return Err(format!(
-            "service {:.255} has the label {SOURCE_LABEL} outside of a fork: create a fork with --data-from",
-            spec.annotations.name
-        ));
+        return Err(ForkRefusal::RecordOutsideFork { service: spec.annotations.name.to_owned() });
     }
     Ok(())
 }
@@ -125,7 +125,7 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    fn service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
+    fn service(&mut self, spec: &mut ServiceSpec) -> Result<(), ForkRefusal> {
         let name = &spec.annotations.name;
         let labels = &mut spec.annotations.labels;
         if !spec.endpoint.ports.is_empty() || labels.contains_key(route::LABEL) {
@@ -152,7 +152,7 @@ impl<'a> Rewrite<'a> {
     }
 
     /// `service` is the service's name in the source, after which the copied volume may be named.
-    fn mount(&mut self, mount: &mut Mount, service: &str) -> Result<(), String> {
+    fn mount(&mut self, mount: &mut Mount, service: &str) -> Result<(), ForkRefusal> {
         if let Some(options) = &mut mount.volume {
             options.labels.retain(|key, _| !is_copy_option(key) && key != SOURCE_LABEL);
         }
@@ -166,18 +166,14 @@ impl<'a> Rewrite<'a> {
         let has_copy = !own.replace(SLOT, "").contains(PLACEHOLDER)
             && self.volumes.iter().any(|it| may_name(&own, it));
         if is_fixed && !has_copy {
-            return Err(format!(
-                "volume {written:.255} is external or has a fixed name, and the fork has no copy of it: only \
-                 volumes of stack {} with {HISTORY_LABEL} are copied; mount another volume in an override file",
-                self.fork.source
-            ));
+            return Err(ForkRefusal::NoCopy {
+                volume: written,
+                origin: self.fork.source.to_owned(),
+            });
         }
         let first = self.mounted.entry(own.clone()).or_insert_with(|| written.clone());
         if *first != written {
-            return Err(format!(
-                "volumes {first:.255} and {written:.255} would have the same name in the fork: mount another \
-                 volume in an override file"
-            ));
+            return Err(ForkRefusal::NameClash { volume: first.clone(), other: written });
         }
         mount.source = own;
         Ok(())

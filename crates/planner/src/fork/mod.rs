@@ -8,22 +8,22 @@ pub(crate) mod copies;
 pub(crate) mod files;
 mod names;
 mod payloads;
+pub(crate) mod refusal;
 
 use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceSpec;
 
 use crate::facts::isolation;
+use crate::fork::refusal::ForkRefusal;
 
 /// Refuses a spec that breaks the isolation of a fork.
-pub(crate) fn check_service(view: &Snapshot, spec: &ServiceSpec) -> Result<(), String> {
+pub(crate) fn check_service(view: &Snapshot, spec: &ServiceSpec) -> Result<(), ForkRefusal> {
     let refusal = if spec.annotations.fields.fork.is_some() {
-        isolation::breach(view, &spec.annotations, &spec.task).map(|breach| {
-            format!("{breach}: remove that setting in an override file, or leave this service out")
-        })
+        isolation::breach(view, &spec.annotations, &spec.task)
+            .map(|breach| ForkRefusal::WayOut { breach })
     } else {
-        isolation::crossing(view, &spec.annotations, &spec.task).map(|breach| {
-            format!("{breach}: reach the fork with `swarm exec` or `swarm port-forward`")
-        })
+        isolation::crossing(view, &spec.annotations, &spec.task)
+            .map(|breach| ForkRefusal::WayIn { breach })
     };
     refusal.map_or(Ok(()), Err)
 }

@@ -325,7 +325,7 @@ fn rollback(
         .and_then(|effect| conflicts::review(&effect, &ConflictPolicy::default()))
         .map_err(|refusal| refused(refusal.to_string()))?;
     if let Some(conflict) = review.hazard {
-        return Err(refused(conflict.message));
+        return Err(refused(conflict.reason.to_string()));
     }
     status.warnings = review.conflicts_as_warnings();
     Ok(vec![Change::RollbackService(service.id, Box::new(status))])

@@ -7,15 +7,17 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::DataEffect;
-use swarm_types::route::{CERTIFICATE_LABEL, HostName, Route};
+use swarm_types::route::{HostName, Route};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
 use super::effect::{Effect, is_scaled_down};
+use super::refusal::SpecConflict;
 use super::scheduled_jobs::check_scheduled_job;
 use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
 use crate::facts::sidecars::review_sidecars;
+use crate::volumes::refusal::VolumeRefusal;
 use crate::volumes::{VolumeReview, folders, other_stacks, review_declared, review_kept};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
@@ -42,7 +44,7 @@ pub struct ConflictPolicy {
 pub(crate) struct Conflict {
     /// Kind and name of the object.
     pub(crate) object: String,
-    pub(crate) message: String,
+    pub(crate) reason: SpecConflict,
 }
 
 /// The result of [`review`].
@@ -84,13 +86,13 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
         if let Some(removal) =
             crate::stack_removal::in_progress(effect.before, new.spec.annotations.stack())
         {
-            let refusal = format!("{removal}; try again when it is gone");
+            let refusal = SpecConflict::StackRemoved(removal);
             review.record("service", &new.spec.annotations.name, Err::<Notices, _>(refusal));
         }
         review.service(effect, old, new, policy)?;
         review.note_opened_routes(effect, new);
         if old.is_some_and(|old| is_scaled_down(old, &new.spec)) {
-            review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
+            review.warnings.extend(review.conflicts.drain(known..).map(|it| it.reason.to_string()));
         }
     }
     review.kept_services(effect)?;
@@ -108,7 +110,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
         let checked = if is_refused { Err(it.refusal()) } else { Ok(vec![it.warning()]) };
         review.record("service", &it.service, checked);
         review.hazard =
-            Some(Conflict { object: format!("service {}", it.service), message: it.fact() });
+            Some(Conflict { object: format!("service {}", it.service), reason: it.fact().into() });
     }
     Ok(review)
 }
@@ -127,7 +129,7 @@ impl Review {
         }));
         self.hazard = Some(Conflict {
             object: format!("service {}", new.spec.annotations.name),
-            message: "a rollback would remove the protection of its routes".to_owned(),
+            reason: SpecConflict::OpensRoutes,
         });
     }
 
@@ -143,7 +145,7 @@ impl Review {
         let name = &new.spec.annotations.name;
         let period = view.cluster().map_or(Duration::ZERO, |it| it.spec.heartbeat_period);
         for checked in [
-            crate::fork::check_service(view, spec),
+            crate::fork::check_service(view, spec).map_err(SpecConflict::from),
             check_cluster_ports(view, old, spec, &policy.manager_ports),
             if policy.allow_port_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
             check_heartbeat(spec, period),
@@ -178,7 +180,7 @@ impl Review {
     fn volumes(
         &mut self,
         name: &str,
-        volumes: Result<VolumeReview, String>,
+        volumes: Result<VolumeReview, VolumeRefusal>,
     ) -> Result<(), Refusal> {
         // The scope and the node of a volume depend on all services that mount it.
         if let Some(volumes) = volumes.as_ref().ok().filter(|it| !it.changes.is_empty()) {
@@ -193,12 +195,13 @@ impl Review {
         &mut self,
         kind: &str,
         name: &str,
-        checked: Result<impl IntoIterator<Item: Into<Notice>>, String>,
+        checked: Result<impl IntoIterator<Item: Into<Notice>>, impl Into<SpecConflict>>,
     ) {
         match checked {
             Ok(warnings) => self.warnings.extend(warnings),
-            Err(message) => {
-                self.conflicts.push(Conflict { object: format!("{kind} {name}"), message })
+            Err(reason) => {
+                let object = format!("{kind} {name}");
+                self.conflicts.push(Conflict { object, reason: reason.into() });
             }
         }
     }
@@ -206,7 +209,7 @@ impl Review {
     /// The conflicts and the data left behind, for the status of an automatic rollback. They are only
     /// warnings, because no user is there to fix them and retry.
     pub(crate) fn conflicts_as_warnings(&self) -> Vec<String> {
-        let conflicts = self.conflicts.iter().map(|it| format!("{}: {}", it.object, it.message));
+        let conflicts = self.conflicts.iter().map(|it| format!("{}: {}", it.object, it.reason));
         conflicts.chain(self.left_data.iter().take(MAX_LEFT_DATA).cloned()).collect()
     }
 }
@@ -217,24 +220,23 @@ fn check_cluster_ports(
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
     manager_ports: &[u16],
-) -> Result<(), String> {
+) -> Result<(), SpecConflict> {
     let data_path = view.cluster().map(|it| {
         [it.data_path_port, it.encrypted_data_path_port(), swarm_types::defaults::ESP_PORT]
     });
     for port in &spec.endpoint.ports {
         let number = port.published;
-        let purpose = match port.protocol {
-            Protocol::Tcp if manager_ports.contains(&number) => "is the port of the managers",
+        let conflict = match port.protocol {
+            Protocol::Tcp if manager_ports.contains(&number) => {
+                SpecConflict::ManagerPort { number }
+            }
             Protocol::Udp if data_path.is_some_and(|it| it.contains(&number)) => {
-                "carries the traffic between nodes"
+                SpecConflict::DataPathPort { number }
             }
             _ => continue,
         };
         if old.is_none_or(|old| !old.endpoint.ports.contains(port)) {
-            return Err(format!(
-                "port {number}/{} {purpose}: publish another one",
-                port.protocol.as_str()
-            ));
+            return Err(conflict);
         }
     }
     Ok(())
@@ -244,19 +246,19 @@ fn check_cluster_ports(
 ///
 /// # Errors
 ///
-/// A message for the user if `stop_after_disconnect` is too short for the heartbeat period.
-pub fn check_heartbeat(spec: &ServiceSpec, period: Duration) -> Result<(), String> {
+/// Refuses if `stop_after_disconnect` is too short for the heartbeat period.
+pub fn check_heartbeat(spec: &ServiceSpec, period: Duration) -> Result<(), SpecConflict> {
     let limit = spec.task.container().map_or(Duration::ZERO, |it| it.stop_after_disconnect);
     let min = period.saturating_mul(MIN_PERIODS);
     if limit.is_zero() || limit >= min {
         return Ok(());
     }
-    Err(format!(
-        "stop-after-disconnect is too short: service {} has {limit:?}, and needs at least {min:?}, \
-         which is {MIN_PERIODS} heartbeat periods; raise it, or lower the period with `swarm update \
-         --dispatcher-heartbeat`",
-        spec.annotations.name
-    ))
+    Err(SpecConflict::ShortLease {
+        service: spec.annotations.name.to_owned(),
+        limit,
+        min,
+        periods: MIN_PERIODS,
+    })
 }
 
 /// Refuses a new public host name that would get no certificate.
@@ -264,7 +266,7 @@ fn check_issuer(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
-) -> Result<(), String> {
+) -> Result<(), SpecConflict> {
     if !spec.is_routed() || view.cluster().is_none_or(|it| !it.spec.https.acme_email.is_empty()) {
         return Ok(());
     }
@@ -276,10 +278,7 @@ fn check_issuer(
     let Some(Route { host, .. }) = spec.routes().into_iter().find(lacks_issuer) else {
         return Ok(());
     };
-    Err(format!(
-        "no certificate can be ordered for {host}: an admin must first run `swarm update --acme-email \
-         ADDRESS`; or use a name under .internal, or the label {CERTIFICATE_LABEL}"
-    ))
+    Err(SpecConflict::NoIssuer { host })
 }
 
 pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Notices {
@@ -317,7 +316,7 @@ fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
 
 /// Refuses a route for which the proxy would have no port. If the image is unknown, the node checks
 /// this when it prepares the task, while the old task still runs.
-fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), String> {
+fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), SpecConflict> {
     let port = |spec: &ServiceSpec| Some(spec.annotations.fields.routes.first()?.port);
     if old.is_some_and(|old| old.image() == spec.image() && port(old) == port(spec)) {
         return Ok(());
@@ -326,7 +325,9 @@ fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(),
     let Some((route, image)) = route.zip(spec.image_metadata()) else { return Ok(()) };
     match route.port_among(&image.ports) {
         Ok(_) => Ok(()),
-        Err(fault) => Err(format!("cannot route {}: {}", route.address(), fault.with_advice())),
+        Err(fault) => {
+            Err(SpecConflict::RoutePort { address: route.address(), fault: Box::new(fault) })
+        }
     }
 }
 

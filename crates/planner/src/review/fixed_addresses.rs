@@ -4,21 +4,20 @@ use swarm_state::Snapshot;
 use swarm_types::Service;
 use swarm_types::spec::service::ServiceSpec;
 
+use super::refusal::SpecConflict;
+
 /// `view` has the new specs of all services of the request, so a service can take the address that another
 /// one gives up.
 pub(super) fn check(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     new: &Service,
-) -> Result<(), String> {
+) -> Result<(), SpecConflict> {
     for fixed @ (network, address) in new.spec.task.fixed_addresses() {
         let Some(network) = view.network(&network) else { continue };
         let name = &network.spec.annotations.name;
         if network.spec.is_macvlan() && !new.spec.has_one_task() {
-            return Err(format!(
-                "address {address} of the macvlan network {name} can serve only one task: keep one \
-                 replica, or remove the address"
-            ));
+            return Err(SpecConflict::MacvlanReplicas { address, network: name.to_owned() });
         }
         let asks = |spec: &ServiceSpec| spec.task.fixed_addresses().any(|it| it == fixed);
         if old.is_some_and(asks) {
@@ -26,15 +25,9 @@ pub(super) fn check(
         }
         // This service could take the address while the other service is replacing its task.
         if let Some(other) = view.services().find(|it| it.id != new.id && asks(&it.spec)) {
-            return Err(format!(
-                "address {address} of network {name} belongs to another service: choose another \
-                 address{}",
-                if other.spec.annotations.stack() == new.spec.annotations.stack() {
-                    format!(", or remove service {}", other.spec.annotations.name)
-                } else {
-                    String::new()
-                }
-            ));
+            let is_same_stack = other.spec.annotations.stack() == new.spec.annotations.stack();
+            let holder = is_same_stack.then(|| other.spec.annotations.name.clone());
+            return Err(SpecConflict::AddressTaken { address, network: name.clone(), holder });
         }
     }
     Ok(())

@@ -14,6 +14,7 @@ use swarm_types::spec::network::{MTU, NetworkSpec};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{Node, defaults};
 
+use super::refusal::SpecConflict;
 use crate::allocate::should_encrypt;
 use crate::facts::constraint;
 use crate::facts::node_names::removal_command;
@@ -25,12 +26,11 @@ pub(super) fn check_ports(
     snapshot: &Snapshot,
     spec: &ServiceSpec,
     stored: Option<&ServiceSpec>,
-) -> Result<(), String> {
+) -> Result<(), SpecConflict> {
     let is_first = !stored.is_some_and(ServiceSpec::is_routed);
     if let Some(conflict) = proxy_conflict(snapshot, spec).filter(|it| it.is_everywhere && is_first)
     {
-        let message = format!("{}; --allow-port-conflict deploys anyway", conflict.message);
-        return Err(message);
+        return Err(SpecConflict::ProxyPorts { why: conflict.message });
     }
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
     let mut ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
@@ -45,12 +45,12 @@ pub(super) fn check_ports(
         if stored_ports.iter().any(same) {
             return Ok(());
         }
-        Err(format!(
-            "port {number}/{} is used by a process or container of {nodes}, which would lose its \
-             clients: publish another port, or add --allow-port-conflict{}",
-            protocol.as_str(),
-            unless_gone(snapshot, listens)
-        ))
+        Err(SpecConflict::PortInUse {
+            number,
+            protocol: protocol.as_str(),
+            nodes,
+            if_down: unless_gone(snapshot, listens),
+        })
     })
 }
 
@@ -125,7 +125,7 @@ fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String> {
 
 /// Rejects subnets that overlap addresses or routes of a node. If a node has a route that no subnet
 /// could avoid, the function returns a warning instead.
-fn check_subnets(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>, String> {
+fn check_subnets(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>, SpecConflict> {
     let pools = snapshot.cluster().map(|cluster| cluster.ipv4_pools()).unwrap_or_default();
     let configs = spec.ipam.iter().flat_map(|ipam| &ipam.configs);
     let mut warnings = Vec::new();
@@ -134,11 +134,11 @@ fn check_subnets(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>,
         let overlaps = |used: &[Ipv4Network]| used.iter().any(|one| one.overlaps(subnet));
         let avoids = |node: &Node| overlaps(&used(node, &pools).avoided);
         if let Some(nodes) = names(snapshot, avoids) {
-            return Err(format!(
-                "subnet {subnet} overlaps addresses or routes of {nodes}: tasks would not reach \
-                 other hosts there; choose another subnet{}",
-                unless_gone(snapshot, avoids)
-            ));
+            return Err(SpecConflict::SubnetInUse {
+                subnet,
+                nodes,
+                if_down: unless_gone(snapshot, avoids),
+            });
         }
         let wide = names(snapshot, |node| overlaps(&used(node, &pools).wide));
         warnings.extend(wide.map(|nodes| {
@@ -193,7 +193,7 @@ fn names(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> Option<String>
 pub(super) fn check_network(
     snapshot: &Snapshot,
     spec: &NetworkSpec,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, SpecConflict> {
     // A macvlan network has the subnet of a link of the hosts.
     if spec.is_macvlan() {
         return Ok(Vec::new());
@@ -206,20 +206,17 @@ pub(super) fn check_network(
 }
 
 /// Rejects a network with IPv6 whose MTU is too small for it.
-fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
+fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), SpecConflict> {
     let mtu = spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
     let mtu = mtu.unwrap_or_else(|| crate::default_mtu(snapshot, spec));
     if !spec.ipv6 || mtu >= defaults::IPV6_MTU {
         return Ok(());
     }
-    Err(format!(
-        "IPv6 needs an MTU of at least 1280, and this network would have {mtu}: create it without \
-         IPv6, or with a larger {MTU} if the links between the nodes allow that"
-    ))
+    Err(SpecConflict::SmallMtu { mtu })
 }
 
 /// Rejects an encrypted network if a service publishes the port that its packets use.
-fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
+fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), SpecConflict> {
     let Some(cluster) = snapshot.cluster() else { return Ok(()) };
     if !should_encrypt(snapshot, spec) {
         return Ok(());
@@ -227,10 +224,7 @@ fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
     let port = cluster.encrypted_data_path_port();
     let Some(id) = snapshot.port_holder(Protocol::Udp, port) else { return Ok(()) };
     let service = snapshot.service(&id).map_or(id.as_str(), |it| it.spec.annotations.name.as_str());
-    Err(format!(
-        "encrypted networks need port {port}/udp, which service {service} publishes: publish a \
-         different port for that service"
-    ))
+    Err(SpecConflict::EncryptionPort { number: port, service: service.to_owned() })
 }
 
 #[cfg(test)]
@@ -268,7 +262,7 @@ mod tests {
         };
         let ssh = publish(Protocol::Tcp, PublishMode::Ingress, 22);
 
-        let refused = check_ports(&snapshot, &ssh, None).unwrap_err();
+        let refused = check_ports(&snapshot, &ssh, None).unwrap_err().to_string();
 
         for part in ["port 22/tcp", "node db1,", "--allow-port-conflict"] {
             assert!(refused.contains(part), "{refused}");
@@ -292,7 +286,7 @@ mod tests {
             check_network(&with_node(|_| {}), &spec)
         };
 
-        assert!(check(true, "1279").unwrap_err().contains("would have 1279"));
+        assert!(check(true, "1279").unwrap_err().to_string().contains("would have 1279"));
         check(true, "1280").unwrap();
         check(false, "1279").unwrap();
     }
@@ -305,7 +299,7 @@ mod tests {
         spec.annotations.labels.insert("swarm.https".into(), "shop.internal".into());
         swarm_types::labels::derive(&mut spec);
 
-        let refused = check_ports(&snapshot, &spec, None).unwrap_err();
+        let refused = check_ports(&snapshot, &spec, None).unwrap_err().to_string();
 
         for part in ["port 443", "node db1 ", "--allow-port-conflict"] {
             assert!(refused.contains(part), "{refused}");
@@ -360,7 +354,7 @@ mod tests {
             check_subnets(&snapshot, &NetworkSpec { ipam: Some(ipam), ..NetworkSpec::default() })
         };
 
-        assert!(check("10.0.2.0/23").unwrap_err().contains("node db1:"));
+        assert!(check("10.0.2.0/23").unwrap_err().to_string().contains("node db1:"));
         assert!(check("10.0.4.0/24").unwrap()[0].contains("node db1:"));
         assert_eq!(check("192.168.3.0/24").unwrap(), Vec::<String>::new());
     }

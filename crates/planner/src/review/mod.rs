@@ -9,6 +9,7 @@ pub(crate) mod effect;
 mod fixed_addresses;
 mod hosts;
 mod left_behind;
+pub(crate) mod refusal;
 pub(crate) mod rollback_rights;
 pub(crate) mod route_auth;
 pub(crate) mod scheduled_jobs;

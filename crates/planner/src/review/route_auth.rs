@@ -4,6 +4,8 @@ use swarm_state::Snapshot;
 use swarm_types::fault::RouteFault;
 use swarm_types::spec::service::ServiceSpec;
 
+use super::refusal::SpecConflict;
+
 /// The name of each service whose routes the change closes, with a warning or a refusal.
 ///
 /// A missing auth service is accepted, because Docker's clients create and remove the services of a
@@ -11,7 +13,7 @@ use swarm_types::spec::service::ServiceSpec;
 pub fn closed_routes<'s>(
     before: &'s Snapshot,
     after: &'s Snapshot,
-) -> impl Iterator<Item = (&'s str, Result<String, String>)> {
+) -> impl Iterator<Item = (&'s str, Result<String, SpecConflict>)> {
     after.services_with_login().filter_map(move |service| {
         let why = after.route_auth(&service.spec).err()?;
         let old = before.service(&service.id).map(|it| &it.spec);
@@ -24,9 +26,11 @@ pub fn closed_routes<'s>(
             RouteFault::AuthForeign { .. } => old != Some(&service.spec),
             _ => false,
         };
-        let why = why.with_advice();
-        let warning = format!("the routes of service {name} are closed: {why}");
-        Some((name, if is_refused { Err(why) } else { Ok(warning) }))
+        let warning = format!("the routes of service {name} are closed: {}", why.with_advice());
+        Some((
+            name,
+            if is_refused { Err(SpecConflict::RouteLogin(Box::new(why))) } else { Ok(warning) },
+        ))
     })
 }
 

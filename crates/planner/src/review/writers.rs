@@ -15,6 +15,7 @@ use crate::facts::mounts::was_created_with_options;
 use crate::facts::slots::is_finished;
 use crate::volumes::instances::Instances;
 use crate::volumes::program::repeats;
+use crate::volumes::refusal::WriterRefusal;
 use crate::volumes::writers::{
     Data, WriterIndex, container_host, describe_several, has_stopped_writing, is_declared,
     is_one_off, is_single, on_foreign_storage, second_writer, written,
@@ -33,12 +34,16 @@ pub(crate) struct SecondWriter {
 }
 
 impl SecondWriter {
-    pub(super) fn fact(&self) -> String {
-        format!("{} would have two writers: {}", self.data, self.writers)
+    pub(super) fn fact(&self) -> WriterRefusal {
+        WriterRefusal::Unattended { data: self.data.to_string(), writers: self.writers.to_owned() }
     }
 
-    pub(crate) fn refusal(&self) -> String {
-        format!("{}; {}", self.fact(), self.advice)
+    pub(crate) fn refusal(&self) -> WriterRefusal {
+        WriterRefusal::Requested {
+            data: self.data.to_string(),
+            writers: self.writers.to_owned(),
+            advice: self.advice.to_owned(),
+        }
     }
 
     /// The sentence for a request that is admitted.

@@ -16,6 +16,7 @@ use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{Change, ServiceId, Volume};
 
 use super::labels::check_scope;
+use super::refusal::VolumeRefusal;
 use super::removal::slots_in;
 use super::review::scope_change;
 use crate::facts::mounts::{Mounter, TrackedMount};
@@ -127,14 +128,14 @@ impl Declaration<'_> {
         (is_redeclared && scope != self.volume.scope).then_some(scope)
     }
 
-    /// The changes that record it and put it into force. An error is a message for the user.
-    pub(super) fn changes(self, view: &Snapshot) -> Result<Vec<Change>, String> {
+    /// The changes that record it and put it into force.
+    pub(super) fn changes(self, view: &Snapshot) -> Result<Vec<Change>, VolumeRefusal> {
         let volume = self.volume;
         let name = volume.name();
         if self.stack != volume.stack
             && let Some(restore) = view.restore_in_progress(&volume.stack)
         {
-            return Err(format!("volume {name} cannot leave its stack now: {restore}"));
+            return Err(VolumeRefusal::StackIsRestored { volume: name.to_owned(), why: restore });
         }
         let mut labels = volume.annotations.labels.clone();
         apply_difference(&mut labels, &volume.declared, &self.labels);
@@ -150,7 +151,10 @@ impl Declaration<'_> {
         }
         if labels != volume.annotations.labels {
             check_volume_labels(&labels)?;
-            check(Kind::Volume, &labels).map_err(|why| format!("volume {name}: {why}"))?;
+            check(Kind::Volume, &labels).map_err(|why| VolumeRefusal::InvalidDeclaration {
+                volume: name.to_owned(),
+                why,
+            })?;
             let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
             changes.push(Change::SetVolumeLabels(volume.id, labels));
         }

@@ -16,6 +16,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Node, NodeId, Service, Task, TaskState, Template};
 
 use super::members::slot_numbers;
+use super::refusal::VolumeRefusal;
 use crate::facts::constraint;
 use crate::facts::mounts::{Mounter, concurrency};
 use crate::facts::node_names::{activation, hostname, node_name};
@@ -289,19 +290,20 @@ pub(crate) fn review(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     new: &Service,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, VolumeRefusal> {
     let fault = spec_fault(view, new, &new.spec);
     if let Some(fault) = &fault {
         let known = old.and_then(|old| spec_fault(view, new, old));
-        if known.as_ref() != Some(fault) {
+        // The advice may differ between the specs, so only the messages are compared.
+        if known.is_none_or(|known| known.to_string() != fault.to_string()) {
             return Err(fault.clone());
         }
     }
-    Ok(fault.into_iter().chain(separate_folder(view, new)).collect())
+    Ok(fault.iter().map(ToString::to_string).chain(separate_folder(view, new)).collect())
 }
 
 /// Why the service would be apart from some of its data with `spec`, which is its new or its old one.
-fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<String> {
+fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<VolumeRefusal> {
     let user = FolderUse::of_spec(spec)?;
     let home = Home::of(view, &user)?;
     // Both specs use one slot, or a scale-down would make an old fault look new.
@@ -311,11 +313,11 @@ fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<
     if home.is_excluded
         && let Some(fault) = home.fault(view)
     {
-        return Some(fault.message());
+        return Some(VolumeRefusal::Placement(Box::new(fault)));
     }
     // One of its volumes has data on another node.
     if let Some(fault) = home.split(view, &Mounter::of_spec(service.id, spec), slot) {
-        return Some(fault.message());
+        return Some(VolumeRefusal::Placement(Box::new(fault)));
     }
     // It writes to a folder that another service has on another node.
     let is_apart = |tie: &&FolderTie| {
@@ -326,10 +328,12 @@ fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<
     let tie = shared_ties(view, &user).find(is_apart)?;
     let other = &tie.service;
     let host = &tie.hostname;
-    Some(format!(
-        "{home}, but it shares a folder with service {other} on {host}: {}",
-        home.way_out()
-    ))
+    Some(VolumeRefusal::FolderApart {
+        home: home.to_string(),
+        other: other.to_owned(),
+        host: host.to_owned(),
+        advice: home.way_out().to_string(),
+    })
 }
 
 /// A warning if constraints keep a service away from another one that has the same path.

@@ -18,6 +18,7 @@ use swarm_types::{Change, Service};
 
 use super::folders::may_run_on;
 use super::program::{Likeness, Program, is_auxiliary, is_same_server};
+use super::refusal::{VolumeRefusal, WriterRefusal};
 use super::writers::{
     Data, Write, has_stopped_writing, is_one_off, is_single, storage_of_service, written,
 };
@@ -329,15 +330,18 @@ fn may_share_node(view: &Snapshot, one: &Service, other: &Service) -> bool {
 ///
 /// # Errors
 ///
-/// A message for the user that names the writers.
-pub fn check_volume_writers(view: &Snapshot, volume: &str, change: &Change) -> Result<(), String> {
-    let after = view.after(std::slice::from_ref(change)).map_err(|it| it.to_string())?;
+/// Names the writers.
+pub fn check_volume_writers(
+    view: &Snapshot,
+    volume: &str,
+    change: &Change,
+) -> Result<(), VolumeRefusal> {
+    let after = view.after(std::slice::from_ref(change))?;
     match Instances::new(&after).added_on(&Instances::new(view), volume).first() {
-        Some(clash) => Err(format!(
-            "{} would have two writers: {}; stop all but one of them first",
-            clash.data,
-            clash.writers()
-        )),
+        Some(clash) => {
+            Err(WriterRefusal::Running { data: clash.data.to_string(), writers: clash.writers() }
+                .into())
+        }
         None => Ok(()),
     }
 }

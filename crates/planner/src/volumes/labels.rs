@@ -17,6 +17,7 @@ use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::operations::running::VolumeDecision;
 use super::pool::announcement;
+use super::refusal::VolumeRefusal;
 use crate::facts::mounts::{Mounter, is_unmanaged, was_created_with_options};
 use crate::facts::size_limits::check_volume_labels;
 
@@ -26,24 +27,28 @@ type Labels = BTreeMap<String, String>;
 ///
 /// # Errors
 ///
-/// A message for the user if the resulting labels are invalid.
+/// Refuses if the resulting labels are invalid.
 pub fn update_labels(
     view: &Snapshot,
     volume: &Volume,
     set: &Labels,
     remove: &[String],
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, VolumeRefusal> {
     let name = volume.name();
     let mut labels = volume.annotations.labels.clone();
     if set.keys().chain(remove).any(|key| key == SCOPE_LABEL) {
-        return Err(format!("label {SCOPE_LABEL} cannot be changed here: use --scope"));
+        return Err(VolumeRefusal::ScopeLabel);
     }
     for key in remove {
-        labels.remove(key).ok_or_else(|| format!("volume {name} has no label {key}"))?;
+        labels.remove(key).ok_or_else(|| VolumeRefusal::NoSuchLabel {
+            volume: name.to_owned(),
+            key: key.to_owned(),
+        })?;
     }
     labels.extend(set.clone());
     check_volume_labels(&labels)?;
-    let mut warnings = check(Kind::Volume, &labels)?;
+    let mut warnings =
+        check(Kind::Volume, &labels).map_err(|why| VolumeRefusal::InvalidLabel { why })?;
     let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
     if let Some(key) = copy_option(set)
         && was_created_with_options(view, name)
@@ -84,60 +89,52 @@ pub fn update_labels(
 }
 
 /// A fork's record never changes, and its data ends with it.
-fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(), String> {
+fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(), VolumeRefusal> {
     if new.fields.fork != volume.annotations.fields.fork {
-        return Err(
-            "the labels swarm.fork.* cannot be changed: only --data-from sets them".to_owned()
-        );
+        return Err(VolumeRefusal::ForkLabels);
     }
     if view.fork_of(&volume.stack).is_none() {
         return Ok(());
     }
     match copy_option(&new.labels) {
-        Some(key) => Err(format!(
-            "label {key} is not allowed in a fork: to keep its data, run `swarm volume export {}`",
-            volume.name()
-        )),
+        Some(key) => {
+            Err(VolumeRefusal::CopyInFork { key: key.to_owned(), volume: volume.name().to_owned() })
+        }
         None => Ok(()),
     }
 }
 
 /// A refusal for each mount that asks for backups or standby copies of a volume that cannot have them.
-pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<String> {
+pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<VolumeRefusal> {
     let refusals = mounter.volume_mounts().filter_map(|mount| {
         let key = copy_option(&mount.volume.as_ref()?.labels)?;
         if is_unmanaged(mount) || was_created_with_options(view, &mount.source) {
             return Some(not_owned(key, &mount.source));
         }
         mounter.of_spec_in(1).iter().all(|it| it.target != mount.target).then(|| {
-            format!(
-                "label {key} has no effect on the volume at {}: each task or node gets another volume; \
-                 give the volume a fixed name, or remove the label",
-                mount.target
-            )
+            VolumeRefusal::LabelWithoutName { key: key.to_owned(), path: mount.target.to_owned() }
         })
     });
     refusals.collect()
 }
 
-fn not_owned(key: &str, name: &str) -> String {
-    format!(
-        "label {key} has no effect on volume {name}: Swarm cannot save a volume whose options name a \
-         folder, a device or a server; copy its files into a new volume without driver_opts, or remove \
-         the label"
-    )
+fn not_owned(key: &str, name: &str) -> VolumeRefusal {
+    VolumeRefusal::NotOwned { key: key.to_owned(), volume: name.to_owned() }
 }
 
 /// Backups and standby copies need one current copy.
-pub(super) fn check_scope(name: &str, scope: VolumeScope, labels: &Labels) -> Result<(), String> {
+pub(super) fn check_scope(
+    name: &str,
+    scope: VolumeScope,
+    labels: &Labels,
+) -> Result<(), VolumeRefusal> {
     if scope != VolumeScope::PerNode {
         return Ok(());
     }
     match copy_option(labels) {
-        Some(key) => Err(format!(
-            "label {key} needs the scope single, but volume {name} has a copy on each node: remove \
-             the label, or give the volume the label {SCOPE_LABEL}=single"
-        )),
+        Some(key) => {
+            Err(VolumeRefusal::CopyOfPerNode { key: key.to_owned(), volume: name.to_owned() })
+        }
         None => Ok(()),
     }
 }

@@ -13,6 +13,8 @@ use swarm_types::{
     TaskState, Volume,
 };
 
+use super::data_refusal::DiscardRefusal;
+use super::refusal::VolumeRefusal;
 use super::removal::slots_in;
 use crate::facts::mounts::{Mounter, concurrency, is_shared_by_slots, users_of};
 use crate::facts::sidecars;
@@ -187,45 +189,45 @@ pub(crate) fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v 
 ///
 /// # Errors
 ///
-/// A message for the user if it belongs to a member.
-pub fn check_per_node(view: &Snapshot, volume: &Volume) -> Result<(), String> {
+/// Refuses if it belongs to a member.
+pub fn check_per_node(view: &Snapshot, volume: &Volume) -> Result<(), VolumeRefusal> {
     if member_of(view, volume).is_some() {
         return Err(needs_one_copy(volume.name()));
     }
     Ok(())
 }
 
-pub(super) fn needs_one_copy(name: &str) -> String {
-    format!(
-        "volume {name} needs the scope single, or its member would start empty on each new node: for \
-         a cache, use a name without {{{{.Task.Slot}}}}"
-    )
+pub(super) fn needs_one_copy(name: &str) -> VolumeRefusal {
+    VolumeRefusal::MemberNeedsOneCopy { volume: name.to_owned() }
 }
 
 /// Checks a reset, also a forced one: a user may follow the advice for a lost member after its return.
 ///
 /// # Errors
 ///
-/// A message for the user if the volume belongs to a healthy member that its service cannot spare.
-pub fn check_reset(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Result<(), String> {
+/// Refuses if the volume belongs to a healthy member that its service cannot spare.
+pub fn check_reset(
+    view: &Snapshot,
+    volume: &Volume,
+    now: ClusterTime,
+) -> Result<(), DiscardRefusal> {
     let Some((service, slot)) = member_of(view, volume) else { return Ok(()) };
     let name = &service.spec.annotations.name;
     let answers = |id: NodeId| view.node(&id).is_some_and(|it| it.status.state == NodeState::Ready);
     let tasks = view.tasks_in_slot(&service.id, slot).filter(|it| it.node.is_some_and(answers));
     for task in tasks.filter(|it| it.wanted() && it.status.is_healthy()) {
-        let why = match check_disruption(view, &[stop_order(task, Reason::Restarted)], now) {
-            Err(over) => format!("the disruption budget is used up: {over}"),
-            Ok(_) if task.passes_readiness() => {
-                "passes its readiness check, as a primary does".to_owned()
-            }
+        let over = match check_disruption(view, &[stop_order(task, Reason::Restarted)], now) {
+            Err(over) => Some(Box::new(over)),
+            Ok(_) if task.passes_readiness() => None,
             Ok(_) => continue,
         };
-        return Err(format!(
-            "cannot reset volume {}: the member {name}.{slot} is healthy, and {why}; to discard \
-             its data anyway, run `{}` first",
-            volume.name(),
-            service.spec.annotations.stop_command()
-        ));
+        return Err(DiscardRefusal::HealthyMember {
+            volume: volume.name().to_owned(),
+            service: name.to_owned(),
+            slot,
+            over,
+            command: service.spec.annotations.stop_command(),
+        });
     }
     Ok(())
 }

@@ -15,6 +15,7 @@
 pub(crate) mod automatic;
 pub(crate) mod backup_hook;
 pub(crate) mod creation;
+pub(crate) mod data_refusal;
 pub(crate) mod declaration;
 pub(crate) mod failover;
 pub(crate) mod folders;
@@ -36,6 +37,7 @@ pub(crate) mod pool;
 pub(crate) mod program;
 pub(crate) mod protection;
 pub(crate) mod recovery;
+pub(crate) mod refusal;
 mod removal;
 mod repository;
 mod review;

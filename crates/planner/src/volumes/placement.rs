@@ -14,6 +14,7 @@ use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::{Change, IdSource, Node, NodeId, Service, Task, Template, Volume};
 
 use super::creation::new_volume;
+use super::data_refusal::ImageVolumeRefusal;
 use super::locate::locate;
 use super::status::unavailable;
 use super::writers::storage_of_task;
@@ -280,23 +281,20 @@ fn is_single(volume: &Volume) -> bool {
 ///
 /// # Errors
 ///
-/// A message for the user if the task cannot have them: the data of a path is on another node, a
+/// Refuses if the task cannot have them: the data of a path is on another node, a
 /// path would start empty although no plan said so, or the service does not have the rules of Compose.
 pub fn image_volumes(
     view: &Snapshot,
     task: &Task,
     paths: &[String],
     ids: &mut IdSource,
-) -> Result<Vec<Change>, String> {
+) -> Result<Vec<Change>, ImageVolumeRefusal> {
     let mounter = Mounter::of_template(&task.template).filter(Mounter::has_compose_rules);
-    let mounter = mounter.ok_or("the anonymous volumes of this task are removed with the task")?;
+    let mounter = mounter.ok_or(ImageVolumeRefusal::NotKept)?;
     let known = mounter.in_slot(view, task.slot).into_iter().filter(|it| it.is_anonymous);
     let all: BTreeSet<String> = known.map(|it| it.target).chain(paths.iter().cloned()).collect();
     if all.len().max(paths.len()) > MAX_ANONYMOUS {
-        return Err(format!(
-            "a task can keep {MAX_ANONYMOUS} anonymous volumes: remove those that its image no longer \
-             declares with `swarm volume rm`"
-        ));
+        return Err(ImageVolumeRefusal::TooMany { limit: MAX_ANONYMOUS });
     }
     check_planned(view, task, &mounter, paths)?;
     let mut changes = Vec::new();
@@ -316,15 +314,13 @@ pub fn image_volumes(
         }
     }
     if view.service(&mounter.id).is_some_and(|it| !it.deployer.is_empty()) {
-        let checked =
-            view.effects(&changes).and_then(|(after, events)| view.check_quota(&after, &events));
-        checked.map_err(|refusal| refusal.to_string())?;
+        view.effects(&changes).and_then(|(after, events)| view.check_quota(&after, &events))?;
     }
     if mounts.len() == paths.len() {
         changes.push(Change::AddTaskVolumes(task.id, mounts));
     }
     if changes.is_empty() {
-        return Err("the data of a VOLUME of its image is not on this node".to_owned());
+        return Err(ImageVolumeRefusal::Elsewhere);
     }
     Ok(changes)
 }
@@ -336,7 +332,7 @@ fn check_planned(
     task: &Task,
     mounter: &Mounter<'_>,
     paths: &[String],
-) -> Result<(), String> {
+) -> Result<(), ImageVolumeRefusal> {
     let image = |task: &Task| task.spec().container().map(|it| it.image.clone());
     let has_data = |old: &Task| old.status.has_process() && !old.volumes.is_empty();
     let mut tasks = view.tasks_in_slot(&mounter.id, task.slot);
@@ -347,11 +343,7 @@ fn check_planned(
     let is_new =
         |path: &&String| view.volume_by_name(&mounter.anonymous(path, task.slot).name).is_none();
     match paths.iter().find(is_new) {
-        Some(path) => Err(format!(
-            "the new image keeps data in {path}, which would start empty, and the plan could not read \
-             that image: load it on a manager or let the managers reach its registry, and deploy \
-             again"
-        )),
+        Some(path) => Err(ImageVolumeRefusal::Unplanned { path: path.to_owned() }),
         None => Ok(()),
     }
 }

@@ -6,6 +6,7 @@ use swarm_state::{Referrer, Removal, Snapshot};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::{Change, Node, ServiceId, Volume};
 
+use super::data_refusal::DiscardRefusal;
 use crate::facts::mounts::Mounter;
 
 /// Decides whether a node may delete its copy of a volume. Returns the change that must be committed
@@ -13,22 +14,19 @@ use crate::facts::mounts::Mounter;
 ///
 /// # Errors
 ///
-/// A message for the user if the copy must stay.
+/// Refuses if the copy must stay.
 pub fn release_volume(
     view: &Snapshot,
     node: &Node,
     copy: &ReportedVolume,
     removal: Removal,
-) -> Result<(Option<Change>, Vec<String>), String> {
+) -> Result<(Option<Change>, Vec<String>), DiscardRefusal> {
     let name = &copy.name;
     if removal == Removal::Prune && view.unreported_nodes().next().is_some() {
-        return Err(format!(
-            "volume {name} may belong to a service that the recovered cluster does not know: start \
-             its former nodes, or remove them as `swarm doctor` advises"
-        ));
+        return Err(DiscardRefusal::UnknownUsers { volume: name.to_owned() });
     }
     if let Some(reason) = busy_reason(view, node, copy) {
-        return Err(reason);
+        return Err(DiscardRefusal::Busy { why: reason });
     }
     // A copy that a volume is about to adopt still has its own name.
     let adopter = view.volumes().find(|it| {
@@ -47,10 +45,7 @@ pub fn release_volume(
         None => copy.mark.is_some(),
     };
     if is_stale && removal == Removal::Prune {
-        return Err(format!(
-            "volume {name} is not the current copy, and may have data that no other copy has: \
-             remove it with `swarm volume rm --node self {name}`"
-        ));
+        return Err(DiscardRefusal::StaleCopy { volume: name.to_owned() });
     }
     let Some(volume) = volume else { return Ok((None, warnings)) };
     // The managers forget a `single` volume with its current copy, and an unused `per-node` one with its last.
@@ -101,8 +96,8 @@ fn other_copies(view: &Snapshot, volume: &Volume, home: &Node, removed: &str) ->
 ///
 /// # Errors
 ///
-/// A message for the user if a service or a rollback needs the volume.
-pub fn forget_volume(view: &Snapshot, volume: &Volume) -> Result<Vec<String>, String> {
+/// Refuses if a service or a rollback needs the volume.
+pub fn forget_volume(view: &Snapshot, volume: &Volume) -> Result<Vec<String>, DiscardRefusal> {
     check_referrers(view, None, volume.name(), Some(volume), Removal::Named)
 }
 
@@ -112,14 +107,14 @@ fn check_referrers(
     name: &str,
     volume: Option<&Volume>,
     removal: Removal,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, DiscardRefusal> {
     let referrers =
         view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal));
     removal.check(&format!("volume {name}"), referrers).map_err(|user| match user {
         Referrer::Service(_) => {
-            format!("volume {name} is in use by {user}: remove the service first")
+            DiscardRefusal::UsedByService { volume: name.to_owned(), user: user.to_string() }
         }
-        _ => format!("volume {name} is in use by {user}"),
+        _ => DiscardRefusal::InUse { volume: name.to_owned(), user: user.to_string() },
     })
 }
 

@@ -22,6 +22,7 @@ use super::locate::{discover, locate};
 use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
 use super::pool::announcement;
+use super::refusal::VolumeRefusal;
 use super::writers::Data;
 use crate::facts::constraint;
 use crate::facts::mounts::{
@@ -44,14 +45,14 @@ pub struct VolumeReview {
 ///
 /// # Errors
 ///
-/// A message for the user if tasks could never run where their data is. A fault that the old spec
+/// Refuses if tasks could never run where their data is. A fault that the old spec
 /// also has is not an error, so that the user can still scale the service down.
 pub fn review_volumes(
     view: &Snapshot,
     id: ServiceId,
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
-) -> Result<VolumeReview, String> {
+) -> Result<VolumeReview, VolumeRefusal> {
     review_declared(view, id, old, new, Some(Declarer { files: None, is_admin: false }))
 }
 
@@ -62,7 +63,7 @@ pub(crate) fn review_declared(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
     declarer: Option<Declarer<'_>>,
-) -> Result<VolumeReview, String> {
+) -> Result<VolumeReview, VolumeRefusal> {
     let declarations = match declarer {
         Some(declarer) => declarer.declarations(view, id, old, new),
         None => Vec::new(),
@@ -83,7 +84,7 @@ pub(crate) fn review_kept(
     view: &Snapshot,
     service: &Service,
     declarer: Declarer<'_>,
-) -> Result<VolumeReview, String> {
+) -> Result<VolumeReview, VolumeRefusal> {
     let spec = &service.spec;
     let declarations = declarer.declarations(view, service.id, Some(spec), spec);
     if declarations.is_empty() {
@@ -98,7 +99,7 @@ fn review(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
     declarations: Vec<Declaration<'_>>,
-) -> Result<VolumeReview, String> {
+) -> Result<VolumeReview, VolumeRefusal> {
     let found = Findings::of(view, id, new, &declarations, 1);
     // A warning is not new only because a scale-down removes the slots before its own.
     let known = old.map(|old| Findings::of(view, id, old, &[], found.last_warned_slot));
@@ -142,41 +143,37 @@ fn effective_mounts(
 }
 
 /// As [`on_different_nodes`]. The managers cannot move a volume that no service has mounted yet.
-fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> String {
-    let problem = on_different_nodes(first, second).message();
+fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> VolumeRefusal {
+    let fault = Box::new(on_different_nodes(first, second));
     let name = second.0;
     match view.volume_by_name(name) {
-        Some(_) => problem,
-        None => format!("{problem}; before that, run a service that mounts only volume {name}"),
+        Some(_) => VolumeRefusal::Placement(fault),
+        None => VolumeRefusal::UntrackedApart { fault, volume: name.to_owned() },
     }
 }
 
 /// The stacks `shop` and `shop_x` can both derive the name `shop_x_data`. If `shop` was first, its
 /// deployer would get the data of `shop_x`.
-fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<String> {
+fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<VolumeRefusal> {
     let own = spec.annotations.stack();
     let other = &view.volume_by_name(name)?.stack;
-    has_better_claim(name, own, other).then(|| {
-        format!("volume {name} belongs to stack {other}: choose another name for the volume or the stack")
-    })
+    has_better_claim(name, own, other)
+        .then(|| VolumeRefusal::OfOtherStack { volume: name.to_owned(), stack: other.to_owned() })
 }
 
 /// A node that has the volume would ignore the options, and the managers would no longer guard its
 /// data. On any other node the task would start without that data.
-fn options_on_tracked(view: &Snapshot, name: &str) -> Option<String> {
+fn options_on_tracked(view: &Snapshot, name: &str) -> Option<VolumeRefusal> {
     view.volume_by_name(name)?;
     let has_data = |node: &Node| node.volume(name).is_some_and(|it| !it.is_unmanaged);
-    view.nodes_reporting(name).any(has_data).then(|| {
-        format!(
-            "volume {name} has data, and cannot get a driver or options: choose another name; or save \
-             its files, remove the services that mount it, run `swarm volume rm {name}`, and deploy again"
-        )
-    })
+    view.nodes_reporting(name)
+        .any(has_data)
+        .then(|| VolumeRefusal::OptionsOnData { volume: name.to_owned() })
 }
 
 #[derive(Default)]
 struct Findings {
-    errors: Vec<String>,
+    errors: Vec<VolumeRefusal>,
     warnings: Notices,
     /// At least the first slot. The volumes of further slots would repeat its warnings.
     last_warned_slot: u64,
@@ -372,32 +369,26 @@ impl Findings {
         let name = &mount.name;
         let per_node = format!("give the volume the label {SCOPE_LABEL}=per-node");
         let Some(tasks) = concurrency(spec) else {
-            return self.errors.push(format!(
-                "a global service cannot mount volume {name}, which has one copy in the cluster: \
-                 use another volume, or {per_node}"
-            ));
+            return self.errors.push(VolumeRefusal::SingleInGlobal { volume: name.to_owned() });
         };
         if let Some(node) = node.filter(|it| !constraint::met(&spec.task.placement.constraints, it))
         {
-            let empty = match view.volume_by_name(name) {
-                Some(_) => format!("run `swarm volume reset {name}`"),
-                None => "give the volume another name".to_owned(),
-            };
-            self.errors.push(format!(
-                "the constraints exclude {}, which has the data of volume {name}: allow both \
-                 nodes, run `swarm volume move {name} NODE`, and then set these constraints; to \
-                 start empty, {empty}",
-                hostname(node)
-            ));
+            self.errors.push(VolumeRefusal::DataExcluded {
+                host: hostname(node).to_owned(),
+                volume: name.to_owned(),
+                is_tracked: view.volume_by_name(name).is_some(),
+            });
         }
         if tasks > 1 && is_shared_by_slots(mounter, name) {
             let shared = Notice::about(name, |name| {
                 format!("all {tasks} replicas run on one node, because they share volume {name}")
             });
             match node_limit(spec, tasks) {
-                Some(limit) => self
-                    .errors
-                    .push(format!("{}, but {limit}: scale down, or {per_node}", shared.text())),
+                Some(limit) => self.errors.push(VolumeRefusal::ReplicasOnOneNode {
+                    tasks,
+                    volume: name.to_owned(),
+                    limit,
+                }),
                 None => self.warnings.push(shared),
             }
         }

@@ -403,7 +403,8 @@ fn review_refuses_sidecars_that_could_never_run() {
 
         let review = review_sidecars(&view, Some(old), &new);
 
-        let text = review.map_or_else(|error| error, |it| format!("warning: {}", it.join("; ")));
+        let text = review
+            .map_or_else(|error| error.to_string(), |it| format!("warning: {}", it.join("; ")));
         assert!(text.contains(expected), "{expected}: {text}");
     }
 }

@@ -10,6 +10,7 @@ use swarm_types::{ClusterTime, Deployment, IdSource, Service};
 
 use super::{EarlierSpec, is_scaled_by_hand, pause, restored, stack_failed, stays_behind, write};
 use crate::deployment::objects::ObjectChanges;
+use crate::deployment::refusal::DeployConflict;
 use crate::deployment::release::Release;
 use crate::deployment::renames::link_successors;
 use crate::deployment::restarts::has_died_waiting;
@@ -149,8 +150,8 @@ impl Rollback<'_> {
         let effect = Effect::of(view, &self.release.all_changes())?;
         check_rollback(&effect, self.deployment)?;
         let review = conflicts::review(&effect, &ConflictPolicy::default())?;
-        if let Some(conflicts::Conflict { object, message }) = review.hazard {
-            return Err(DeployError::Conflict { object, message });
+        if let Some(conflicts::Conflict { object, reason }) = review.hazard {
+            return Err(DeployError::conflict(object, reason));
         }
         self.notices.extend(old_secrets::warnings(&self.release, self.written.iter()));
         if let Some(failure) = status.failures.last_mut() {
@@ -172,7 +173,6 @@ fn is_unchanged_sidecar(service: &Service, spec: &ServiceSpec) -> bool {
 }
 
 fn volume_taken_over(earlier: &ServiceSpec, successor: &str) -> DeployError {
-    let message =
-        format!("its volume may have changed since service {successor} started with another image");
-    DeployError::Conflict { object: format!("service {}", earlier.annotations.name), message }
+    let reason = DeployConflict::VolumeTakenOver { service: successor.to_owned() };
+    DeployError::conflict(format!("service {}", earlier.annotations.name), reason)
 }

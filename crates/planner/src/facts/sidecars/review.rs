@@ -6,18 +6,19 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec, UpdateOrder};
 use swarm_types::spec::sidecar::{MAX_CHAIN, SHAREABLE, service_of};
 
 use super::{chain, sidecars_of};
+use crate::facts::sidecar_refusal::SidecarRefusal;
 
 /// Reviews the spec of a service, and returns warnings. `old` is its present spec; `None` for a new service.
 ///
 /// # Errors
 ///
-/// A message for the user if a sidecar could never run. A fault that the old spec also has is accepted, so
+/// Refuses if a sidecar could never run. A fault that the old spec also has is accepted, so
 /// that a sidecar whose primary was removed can still be changed.
 pub fn review_sidecars(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, SidecarRefusal> {
     let known = old.map(|old| faults(view, old)).unwrap_or_default();
     if let Some(fault) = faults(view, new).into_iter().find(|it| !known.contains(it)) {
         return Err(fault);
@@ -27,28 +28,23 @@ pub fn review_sidecars(
         && wanted > limit.max(old.and_then(replicas).unwrap_or(1))
     {
         let name = &primary.annotations.name;
-        return Err(format!(
-            "too many replicas: each task joins one task of service {name}, which has {limit}; \
-             scale {name} to {wanted} first"
-        ));
+        return Err(SidecarRefusal::TooManyReplicas { primary: name.to_owned(), limit, wanted });
     }
     let known = old.map(|old| warnings(view, old)).unwrap_or_default();
     Ok(warnings(view, new).into_iter().filter(|it| !known.contains(it)).collect())
 }
 
-fn faults(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
+fn faults(view: &Snapshot, spec: &ServiceSpec) -> Vec<SidecarRefusal> {
     let sidecars = sidecars_of(view, spec).into_iter();
-    let mut faults: Vec<String> = sidecars.filter_map(|it| mismatch(&it.spec, spec)).collect();
+    let mut faults: Vec<_> = sidecars.filter_map(|it| mismatch(&it.spec, spec)).collect();
     let Some(name) = spec.task.primary() else { return faults };
     let above = chain(view, spec);
     let is_cycle = above.iter().any(|it| it.spec.task.is_sidecar_of(&spec.annotations.name));
     faults.extend(match above.first() {
-        None => Some(format!("cannot join service {name}: there is no such service")),
-        Some(_) if is_cycle => {
-            Some(format!("cannot join service {name}: the services would join each other"))
-        }
+        None => Some(SidecarRefusal::NoPrimary { primary: name.to_owned() }),
+        Some(_) if is_cycle => Some(SidecarRefusal::Cycle { primary: name.to_owned() }),
         Some(_) if above.len() >= MAX_CHAIN => {
-            Some(format!("cannot join service {name}: a chain has at most {MAX_CHAIN} services"))
+            Some(SidecarRefusal::LongChain { primary: name.to_owned(), limit: MAX_CHAIN })
         }
         Some(primary) => mismatch(spec, &primary.spec),
     });
@@ -56,24 +52,24 @@ fn faults(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
 }
 
 /// Why the tasks of `sidecar` cannot join those of `primary`.
-fn mismatch(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
+fn mismatch(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<SidecarRefusal> {
     let own = &sidecar.annotations.name;
     let name = &primary.annotations.name;
     let joins_ipc = service_of(&sidecar.task.container()?.ipc).is_some();
     let is_shareable = [SHAREABLE, "host"].contains(&primary.task.container()?.ipc.as_str());
     let is_any_task = matches!(sidecar.mode, ServiceMode::ReplicatedJob { .. });
-    let why = if primary.mode.is_job() && sidecar.task.container()?.target_task.is_none() {
-        format!("{name} is a job")
+    let refusal = if primary.mode.is_job() && sidecar.task.container()?.target_task.is_none() {
+        SidecarRefusal::PrimaryIsJob { sidecar: own.to_owned(), primary: name.to_owned() }
     } else if sidecar.mode.is_global() != primary.mode.is_global() && !is_any_task {
-        "only one of them is global; give both the same mode".to_owned()
+        SidecarRefusal::DifferentModes { sidecar: own.to_owned(), primary: name.to_owned() }
     } else if joins_ipc && !is_shareable {
-        format!("the IPC namespace of {name} is private; give it `--ipc shareable`")
+        SidecarRefusal::PrivateIpc { sidecar: own.to_owned(), primary: name.to_owned() }
     } else if primary.depends_on.iter().any(|it| it.service.eq_ignore_ascii_case(own)) {
-        format!("{name} waits for {own} to start; remove that from its depends_on")
+        SidecarRefusal::PrimaryWaits { sidecar: own.to_owned(), primary: name.to_owned() }
     } else {
         return None;
     };
-    Some(format!("service {own} cannot join service {name}: {why}"))
+    Some(refusal)
 }
 
 fn warnings(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {

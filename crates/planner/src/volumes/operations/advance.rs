@@ -171,8 +171,7 @@ fn switch(
     // A node that returns during the wait renews its leases, and has all writes.
     let homes = running.volumes.iter().filter_map(|(volume, _)| volume.node);
     switch.expect.extend(homes.filter(|it| view.is_down(*it)).map(|it| builder.unchanged(it)));
-    add_specs(builder, running.operation, switch)
-        .unwrap_or_else(|why| running.fail(OperationFault::SpecsRefused { why }, now))
+    add_specs(builder, running.operation, switch).unwrap_or_else(|fault| running.fail(fault, now))
 }
 
 /// How long the tasks may take to end. A node that does not answer stops a task only after its lease.

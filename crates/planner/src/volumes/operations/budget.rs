@@ -4,6 +4,7 @@ use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, ObjectId, Reason, Task, TaskState, Volume};
 
 use super::OperationRequest;
+use super::refusal::OperationRefusal;
 use super::running::VolumeDecision;
 use crate::plan::disruption::{Outlook, OverBudget, check_disruption, stop_order};
 use crate::volumes::group::{is_unreachable, tasks_of};
@@ -15,7 +16,7 @@ pub(super) fn admit(
     volumes: &[&Volume],
     decision: &mut VolumeDecision,
     now: ClusterTime,
-) -> Result<(), String> {
+) -> Result<(), OperationRefusal> {
     let over = match check_disruption(view, &decision.changes, now) {
         Ok(_) if request.kind.switches_copy() => blocked_stop(view, volumes, now),
         Ok(expect) => {
@@ -25,7 +26,7 @@ pub(super) fn admit(
         Err(over) => Some(over),
     };
     match over {
-        Some(over) if !request.force => return Err(over.refusal("add --force")),
+        Some(over) if !request.force => return Err(over.fault("add --force").into()),
         Some(over) => decision.warnings.push(over.warning()),
         None => {}
     }

@@ -11,6 +11,7 @@ use swarm_types::object::volume_operation::OperationKind::{Failover, Move};
 use swarm_types::{ClusterTime, NodeId, Volume};
 
 use super::advance::fault;
+use super::refusal::OperationRefusal;
 use super::running::{Running, VolumeDecision};
 use super::start::OperationRequest;
 use crate::facts::node_names::node_name;
@@ -26,7 +27,7 @@ pub(super) fn as_move(
     view: &Snapshot,
     volume: &Volume,
     request: &OperationRequest,
-) -> Result<Option<(OperationRequest, String)>, String> {
+) -> Result<Option<(OperationRequest, String)>, OperationRefusal> {
     if request.kind != Failover {
         return Ok(None);
     }
@@ -36,8 +37,9 @@ pub(super) fn as_move(
     }
     let name = volume.name();
     let host = node_name(view, source);
-    let standby = volume.activity.standby.as_ref().ok_or_else(|| {
-        format!("volume {name} has no standby copy, but {host} is ready: run `swarm volume move {name} NODE`")
+    let standby = volume.activity.standby.as_ref().ok_or_else(|| OperationRefusal::NoStandby {
+        volume: name.to_owned(),
+        host: host.clone(),
     })?;
     let mut note =
         format!("node {host} is ready, so the failover moves volume {name} with all its writes");

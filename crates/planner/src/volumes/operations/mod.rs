@@ -27,6 +27,7 @@ mod failover;
 mod jobs;
 mod obsolete;
 mod point;
+pub(crate) mod refusal;
 pub(crate) mod release_point;
 mod report;
 pub(crate) mod restore;
@@ -53,24 +54,25 @@ pub(crate) use timer::last_failure;
 
 use super::standby::affected_by;
 use crate::plan::builder::PlanBuilder;
+use crate::volumes::operations::refusal::OperationRefusal;
 use running::{Running, Step, VolumeDecision};
 
 /// Adds the earlier specs to the switch of a stack's restore. Deployments are a layer above volumes.
 pub(crate) type AddSpecs =
-    fn(&mut PlanBuilder<'_>, &Operation, VolumeDecision) -> Result<VolumeDecision, String>;
+    fn(&mut PlanBuilder<'_>, &Operation, VolumeDecision) -> Result<VolumeDecision, OperationFault>;
 
 /// Ends the operation of a volume and its group. A concurrent standby round continues.
 ///
 /// # Errors
 ///
-/// A message for the user if the volume has no operation.
+/// Refuses if the volume has no operation.
 pub fn cancel_operation(
     view: &Snapshot,
     volume: &Volume,
     now: ClusterTime,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationRefusal> {
     let running = volume.operation().and_then(|it| Running::of(view, it));
-    let idle = || format!("volume {} has no operation in progress", volume.name());
+    let idle = || OperationRefusal::Idle { volume: volume.name().to_owned() };
     Ok(running.ok_or_else(idle)?.fail(OperationFault::Cancelled, now))
 }
 

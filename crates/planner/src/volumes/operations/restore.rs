@@ -11,6 +11,7 @@ use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::object::volume_restore::{Restore, StackRestore};
 use swarm_types::{Change, ClusterTime, CopyId, NodeId, OperationId, Volume};
 
+use super::refusal::OperationRefusal;
 use super::running::VolumeDecision;
 use super::start::{OperationRequest, check, check_free_name, end_other_operations};
 use crate::facts::node_names::node_name;
@@ -34,13 +35,13 @@ pub(crate) struct RestoreRequest {
 ///
 /// # Errors
 ///
-/// A message for the user that says why the restore cannot start.
+/// Why the restore cannot start.
 pub(crate) fn start_restore(
     view: &Snapshot,
     request: &RestoreRequest,
     targets: &[(Volume, RestoreSource)],
     now: ClusterTime,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationRefusal> {
     let common = OperationRequest {
         force: request.force,
         by_deployer: request.by_deployer,
@@ -51,11 +52,11 @@ pub(crate) fn start_restore(
     for (volume, source) in targets {
         check_source(volume, source, request.id)?;
         if view.volume(&volume.id).is_none() {
-            check_free_name(view, volume.name(), Some(source)).map_err(|it| it.with_advice())?;
+            check_free_name(view, volume.name(), Some(source))?;
         }
         let node = source.node.or_else(|| view.volume_by_name(&source.volume)?.node);
         let own = OperationRequest { node, source: Some(source.clone()), ..common.clone() };
-        let checked = check(view, volume, &own, now).map_err(|it| it.with_advice())?;
+        let checked = check(view, volume, &own, now)?;
         decision.warnings.extend(checked.warnings);
         let restore = Some(Restore {
             source: source.clone(),
@@ -74,7 +75,7 @@ pub(crate) fn start_restore(
             return Err(why);
         }
         // After the loss of a host, the data must come back even if its services cannot run yet.
-        decision.warnings.push(why);
+        decision.warnings.push(why.to_string());
     }
     let nodes = BTreeSet::from_iter(planned.iter().map(|(_, it)| it.node));
     let volumes = Vec::from_iter(targets.iter().map(|(volume, _)| volume));
@@ -102,14 +103,14 @@ pub(super) fn part_in(
     request: &OperationRequest,
     volume: &Volume,
     node: NodeId,
-) -> Result<Option<Restore>, String> {
+) -> Result<Option<Restore>, OperationRefusal> {
     if !matches!(request.kind, OperationKind::Restore | OperationKind::RestoreAs) {
         return Ok(None);
     }
     let newest = || RestoreSource::backup(&request.volume, "");
     let mut source = request.source.clone().unwrap_or_else(newest);
     if source.volume != request.volume || !request.snapshot.is_empty() {
-        return Err(format!("the restore's source must name a state of volume {}", request.volume));
+        return Err(OperationRefusal::ForeignSource { volume: request.volume.to_owned() });
     }
     volume.name().clone_into(&mut source.volume);
     check_source(volume, &source, request.id)?;
@@ -123,18 +124,22 @@ fn needs_pool(view: &Snapshot, volume: &Volume) -> bool {
     wanted.or_else(|| storage(view, volume)) == Some(Storage::Pool)
 }
 
-fn check_source(volume: &Volume, source: &RestoreSource, id: OperationId) -> Result<(), String> {
+fn check_source(
+    volume: &Volume,
+    source: &RestoreSource,
+    id: OperationId,
+) -> Result<(), OperationRefusal> {
     let is_valid = match source.kind {
         SourceKind::Backup => source.id.len() <= 255 && !source.id.contains(char::is_control),
         SourceKind::Local => source.id.parse::<OperationId>().is_ok(),
     };
     let name = volume.name();
     if !is_valid {
-        return Err(format!("invalid snapshot id: see `swarm volume snapshots {name}`"));
+        return Err(OperationRefusal::InvalidSnapshot { volume: name.to_owned() });
     }
     // The client chooses the id, and it will name the replaced state.
     if volume.activity.old_copies.iter().any(|it| volume.old_copy_id(it) == Some(id)) {
-        return Err(format!("volume {name} has already been restored under the id {id}"));
+        return Err(OperationRefusal::RepeatedRestore { volume: name.to_owned(), id });
     }
     Ok(())
 }
@@ -156,7 +161,7 @@ pub(super) fn review(
     request: &OperationRequest,
     volumes: &[&Volume],
     node: NodeId,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, OperationRefusal> {
     if request.kind != OperationKind::Restore {
         return Ok(Vec::new());
     }
@@ -207,14 +212,14 @@ fn mismatch_warning(
 }
 
 /// Refuses new copies on nodes where their services could not use them.
-fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), String> {
+fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), OperationRefusal> {
     // Only tracked volumes with data belong to a group.
     let new = copies.iter().filter(|(volume, _)| view.volume(&volume.id).is_none());
     let created = Vec::from_iter(new.map(|&(volume, node)| {
         let copy = CurrentCopy::Adopted(volume.name().to_owned());
         Change::CreateVolume(Box::new(Volume { node: Some(node), copy, ..volume.clone() }))
     }));
-    let view = &view.after(&created).map_err(|it| it.to_string())?;
+    let view = &view.after(&created)?;
     let nodes = BTreeMap::from_iter(copies.iter().map(|(volume, node)| (volume.id, *node)));
     for &(volume, node) in copies.iter().filter(|(volume, node)| volume.node != Some(*node)) {
         let group = VolumeGroup::of(view, volume);
@@ -225,10 +230,10 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
                 node: node_name(view, node),
                 other: other.name().to_owned(),
             };
-            return Err(fault.with_advice());
+            return Err(fault.into());
         }
         if !group.services.is_empty() {
-            check_host(view, &group, node).map_err(|it| it.with_advice())?;
+            check_host(view, &group, node)?;
         }
     }
     Ok(())

@@ -17,6 +17,7 @@ use swarm_types::{Change, ClusterTime, IdSource, Node, NodeId, OperationId, Volu
 use super::advance::needs_force;
 use super::budget;
 use super::failover::{as_move, standby_node};
+use super::refusal::OperationRefusal;
 use super::running::{Running, VolumeDecision, ended};
 use super::{obsolete, restore, retry, whole_stack};
 use crate::facts::mounts::{Mounter, users_of};
@@ -127,25 +128,22 @@ impl OperationRequest {
 ///
 /// # Errors
 ///
-/// A message for the user that says why the operation cannot start.
+/// Why the operation cannot start.
 pub fn start_operation(
     view: &Snapshot,
     request: &OperationRequest,
     ids: &mut IdSource,
     now: ClusterTime,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationRefusal> {
     let is_invalid = |text: &&String| text.len() > 255 || text.contains(char::is_control);
     let texts = [&request.snapshot, &request.stack, &request.new_volume, &request.copy];
     if texts.iter().any(is_invalid) {
-        return Err("invalid snapshot or volume name: use at most 255 printable bytes".to_owned());
+        return Err(OperationRefusal::InvalidName);
     }
     // A backup outlives the fork's record, so nothing would keep it from later users of the name.
     let stack = view.volume_by_name(&request.volume).map_or(&request.stack, |it| &it.stack);
     if request.kind == OperationKind::Backup && view.fork_of(stack).is_some() {
-        return Err(format!(
-            "stack {stack} is a fork, which gets no backups: to keep its data, run `swarm volume \
-             export VOLUME`"
-        ));
+        return Err(OperationRefusal::BackupOfFork { stack: stack.to_owned() });
     }
     if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
         return whole_stack::start(view, request, now);
@@ -157,8 +155,7 @@ pub fn start_operation(
     let (moving, note) = as_move(view, volume, request)?.unzip();
     let actual = moving.as_ref().unwrap_or(request);
     let failover_began_as = (request.kind == OperationKind::Failover).then_some(actual.kind);
-    let Checked { volumes, node, mut warnings } =
-        check(view, volume, actual, now).map_err(|it| it.with_advice())?;
+    let Checked { volumes, node, mut warnings } = check(view, volume, actual, now)?;
     warnings.extend(note);
     if request.kind == OperationKind::Backup {
         let services = VolumeGroup::of(view, volume).services.into_iter().map(|(it, _)| it);
@@ -188,14 +185,16 @@ pub(super) fn end_other_operations(
     volumes: &[&Volume],
     request: &OperationRequest,
     now: ClusterTime,
-) -> Result<BTreeMap<VolumeId, Volume>, String> {
+) -> Result<BTreeMap<VolumeId, Volume>, OperationRefusal> {
     let mut changed = BTreeMap::new();
     for volume in volumes {
         let all = Running::all_of(view, volume);
         for running in all.iter().filter(|it| it.operation.kind.excludes(request.kind)) {
             let Operation { kind, is_scheduled, .. } = *running.operation;
             if !gives_way(view, running, request) {
-                return Err(volume.busy_reason().unwrap_or_default());
+                return Err(OperationRefusal::Busy {
+                    why: volume.busy_reason().unwrap_or_default(),
+                });
             }
             let fault = Some(OperationFault::Replaced { by: request.kind.as_str().to_owned() });
             let outcome = OperationOutcome { fault, ..running.success(now) };
@@ -241,16 +240,15 @@ fn start_on_new_volume(
     request: &OperationRequest,
     ids: &mut IdSource,
     now: ClusterTime,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationRefusal> {
     use OperationKind::{Expire, Import, Restore, RestoreAs};
     let name = &request.volume;
     if !matches!(request.kind, Expire | Import | Restore | RestoreAs) {
-        return Err(format!("volume {name} not found: `swarm volume ls` lists the volumes"));
+        return Err(OperationRefusal::NotFound { volume: name.to_owned() });
     }
-    check_free_name(view, name, request.source.as_ref()).map_err(|it| it.with_advice())?;
+    check_free_name(view, name, request.source.as_ref())?;
     let mut volume = empty_volume(view, ids.draw(), name, &request.stack);
-    let Checked { node, mut warnings, .. } =
-        check(view, &volume, request, now).map_err(|it| it.with_advice())?;
+    let Checked { node, mut warnings, .. } = check(view, &volume, request, now)?;
     warnings.extend(restore::review(view, request, &[&volume], node)?);
     let restore = restore::part_in(view, request, &volume, node)?;
     volume.activity.operation =

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationKind::{self, Backup};
-use swarm_types::volume_policy::HISTORY_LABEL;
 use swarm_types::{ClusterTime, Volume};
 
 use super::budget;
 use super::point::Point;
+use super::refusal::OperationRefusal;
 use super::running::VolumeDecision;
 use super::start::{Checked, OperationRequest, check, end_other_operations};
 use crate::facts::mounts::users_of;
@@ -26,15 +26,15 @@ pub(super) fn start(
     view: &Snapshot,
     request: &OperationRequest,
     now: ClusterTime,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationRefusal> {
     let stack = request.stack.as_str();
     let is_backup = request.kind == Backup;
     if !request.volume.is_empty() {
-        return Err("a restore point covers a stack, not one volume".to_owned());
+        return Err(OperationRefusal::PointOfVolume);
     }
     let covers_stack = matches!(request.kind, Backup | OperationKind::Snapshot);
     if stack.is_empty() || !covers_stack {
-        return Err("name a volume, or a stack for a backup or a restore point".to_owned());
+        return Err(OperationRefusal::NoSubject);
     }
     let (point, warnings) = choose_volumes(view, request, now)?;
     let volumes = point.volumes();
@@ -42,7 +42,7 @@ pub(super) fn start(
         return Err(nothing_to_save(view, request, &warnings));
     }
     if !is_backup && volumes.iter().any(|it| it.activity.snapshot.is_some()) {
-        return Err(format!("stack {stack} is taking another restore point: try again shortly"));
+        return Err(OperationRefusal::PointInProgress { stack: stack.to_owned() });
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
@@ -60,7 +60,7 @@ fn choose_volumes<'v>(
     view: &'v Snapshot,
     request: &OperationRequest,
     now: ClusterTime,
-) -> Result<(Point<'v>, Vec<String>), String> {
+) -> Result<(Point<'v>, Vec<String>), OperationRefusal> {
     let stack = request.stack.as_str();
     let is_backup = request.kind == Backup;
     let mut point = Point::default();
@@ -76,7 +76,7 @@ fn choose_volumes<'v>(
         }
         match omission(view, stack, volume) {
             Some(why) => omitted.push((volume, why)),
-            None => point.add(&check(view, volume, request, now).map_err(|it| it.with_advice())?),
+            None => point.add(&check(view, volume, request, now)?),
         }
     }
     let mut warnings = Vec::new();
@@ -94,25 +94,26 @@ fn choose_volumes<'v>(
 }
 
 /// The refusal of a request that covers no volume. The `warnings` name the data that it left out.
-fn nothing_to_save(view: &Snapshot, request: &OperationRequest, warnings: &[String]) -> String {
+fn nothing_to_save(
+    view: &Snapshot,
+    request: &OperationRequest,
+    warnings: &[String],
+) -> OperationRefusal {
     let stack = &request.stack;
     if !warnings.is_empty() {
-        return warnings.join("; ");
+        return OperationRefusal::AllOmitted { omissions: warnings.to_vec() };
     }
     if request.kind == Backup {
-        return format!("stack {stack} has no volumes: `swarm volume ls` lists the volumes");
+        return OperationRefusal::NoVolumes { stack: stack.to_owned() };
     }
     no_history(view, stack)
 }
 
 /// The refusal of a restore point. A label wouldn't help a volume outside the stack.
-fn no_history(view: &Snapshot, stack: &str) -> String {
-    let mut lines =
-        vec![format!("no volume of stack {stack} has history: add the label {HISTORY_LABEL}")];
-    for volume in volumes_of(view, stack).into_iter().filter(|it| it.stack != stack) {
-        lines.push(format!("volume {} doesn't belong to this stack", volume.name()));
-    }
-    lines.join("; ")
+fn no_history(view: &Snapshot, stack: &str) -> OperationRefusal {
+    let foreign = volumes_of(view, stack).into_iter().filter(|volume| volume.stack != stack);
+    let foreign = foreign.map(|volume| volume.name().to_owned()).collect();
+    OperationRefusal::NoHistory { stack: stack.to_owned(), foreign }
 }
 
 /// The volumes that the stack owns or its tasks mount, sorted by name.

@@ -242,7 +242,9 @@ fn record_outlives_label_changes_and_the_removal_of_all_services() {
     let volume = view.volume_by_name("f_data").unwrap();
     for (key, value) in [(OUTBOUND_LABEL, "true"), (STANDBY_LABEL, "1m")] {
         let labels = [(key.to_owned(), value.to_owned())].into();
-        assert!(update_labels(&view, volume, &labels, &[]).unwrap_err().contains("fork"));
+        assert!(
+            update_labels(&view, volume, &labels, &[]).unwrap_err().to_string().contains("fork")
+        );
     }
 }
 
@@ -258,7 +260,11 @@ fn backup_of_a_fork_is_refused() {
 
         let started = start_operation(&view, &request, &mut rig.ids, rig.world.now);
 
-        assert_eq!(started.is_err_and(|it| it.contains("is a fork")), is_fork, "{request:?}");
+        assert_eq!(
+            started.is_err_and(|it| it.to_string().contains("is a fork")),
+            is_fork,
+            "{request:?}"
+        );
     }
 }
 

@@ -207,7 +207,7 @@ fn volume_update_leaves_no_undeclared_replicas() {
         let view = running("db:1", &format!("pg shared replicas={replicas}")).0.world.view();
         let volume = view.volume_by_name("pg").unwrap();
         let unshared = update_labels(&view, volume, &[].into(), &[SHARED_LABEL.to_owned()]);
-        assert_eq!(unshared.is_err_and(|it| it.contains("two writers")), is_refused);
+        assert_eq!(unshared.is_err_and(|it| it.to_string().contains("two writers")), is_refused);
 
         let view =
             running("db:1", &format!("pg scope=per-node replicas={replicas}")).0.world.view();

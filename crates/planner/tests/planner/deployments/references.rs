@@ -71,7 +71,7 @@ fn prune_spares_the_volume_of_a_removed_service_while_a_revision_has_it() {
     let refusal =
         release_volume(&view, view.nodes().next().unwrap(), &plain("data"), Removal::Prune);
 
-    assert!(refusal.unwrap_err().contains("`swarm stack forget s`"));
+    assert!(refusal.unwrap_err().to_string().contains("`swarm stack forget s`"));
 }
 
 #[test]

@@ -227,5 +227,7 @@ fn secret_driver_is_unsupported() {
 
     let answer = admit_spec(&mut spec, &mut IdSource::seeded(1));
 
-    assert_eq!(answer, Err(Rejection::Unsupported("not supported yet: Driver".to_owned())));
+    let rejection = answer.unwrap_err();
+    assert!(matches!(rejection, Rejection::Unsupported(_)), "{rejection:?}");
+    assert_eq!(rejection.to_string(), "not supported yet: Driver");
 }

@@ -25,7 +25,7 @@ fn assert_bound(part: &str, limit: usize, resize: fn(&mut ServiceSpec, usize)) {
         spec.check_sizes()
     });
     assert_eq!(at, Ok(()), "{part}");
-    let refusal = above.expect_err(part);
+    let refusal = above.expect_err(part).to_string();
     assert!(refusal.contains(part) && refusal.contains(&limit.to_string()), "{part}: {refusal}");
 }
 

@@ -82,7 +82,7 @@ fn export_names_the_automatic_volume_and_its_service_keeps_it() {
     let removal = forget_volume(&view, &rig.status(AUTOMATIC).volume);
 
     assert_has(&warnings.concat(), "swarm volume export db.1.pg-data");
-    assert_has(&removal.unwrap_err(), "in use by service db");
+    assert_has(&removal.unwrap_err().to_string(), "in use by service db");
 }
 
 #[test]

@@ -328,7 +328,7 @@ fn reset_is_refused_for_a_survivor_only() {
         check_reset(&db.rig.world.view(), &db.rig.status(name).volume, db.rig.world.now)
     };
 
-    assert_has(&reset("pg1").unwrap_err(), "db.1 is healthy");
+    assert_has(&reset("pg1").unwrap_err().to_string(), "db.1 is healthy");
     assert_eq!(reset("pg3"), Ok(()));
 }
 
@@ -419,7 +419,7 @@ fn volume_of_a_member_keeps_its_scope() {
 
     let checked = swarm_planner::check_per_node(&db.rig.world.view(), &db.rig.status("pg2").volume);
 
-    assert_has(&checked.unwrap_err(), "would start empty");
+    assert_has(&checked.unwrap_err().to_string(), "would start empty");
 }
 
 #[test]

@@ -304,7 +304,7 @@ fn copies_of_a_running_move_cannot_be_removed() {
     for node in view.nodes().filter(|node| node.id != rig.nodes[2]) {
         for removal in [Removal::Named, Removal::Prune] {
             let refusal = release_volume(&view, node, &node.volumes[0], removal);
-            assert_has(&refusal.expect_err("it stays"), "its move is in progress");
+            assert_has(&refusal.expect_err("it stays").to_string(), "its move is in progress");
         }
     }
     for change in [Change::RemoveVolume(rig.id("pg")), Change::ResetVolume(rig.id("pg"))] {

@@ -126,8 +126,8 @@ impl Rig {
         let mut request = OperationRequest::new(self.ids.draw(), kind, name);
         request.node = node.map(|number| self.nodes[number]);
         edit(&mut request);
-        let decision =
-            start_operation(&self.world.view(), &request, &mut self.ids, self.world.now)?;
+        let decision = start_operation(&self.world.view(), &request, &mut self.ids, self.world.now)
+            .map_err(|refusal| refusal.to_string())?;
         Ok(self.commit(decision))
     }
 
@@ -139,7 +139,8 @@ impl Rig {
 
     pub(super) fn cancel(&mut self, name: &str) -> Result<Vec<String>, String> {
         let decision =
-            cancel_operation(&self.world.view(), &self.status(name).volume, self.world.now)?;
+            cancel_operation(&self.world.view(), &self.status(name).volume, self.world.now)
+                .map_err(|refusal| refusal.to_string())?;
         Ok(self.commit(decision))
     }
 
@@ -150,7 +151,8 @@ impl Rig {
         value: &str,
     ) -> Result<Vec<String>, String> {
         let labels = [(key.to_owned(), value.to_owned())].into();
-        let decision = update_labels(&self.world.view(), &self.status(name).volume, &labels, &[])?;
+        let decision = update_labels(&self.world.view(), &self.status(name).volume, &labels, &[])
+            .map_err(|refusal| refusal.to_string())?;
         Ok(self.commit(decision))
     }
 

@@ -109,7 +109,8 @@ fn refusal_names_the_service_to_remove() {
     let mut rig = Rig::new(1);
     rig.database();
 
-    let refusal = forget_volume(&rig.world.view(), &rig.status("pg").volume).unwrap_err();
+    let refusal =
+        forget_volume(&rig.world.view(), &rig.status("pg").volume).unwrap_err().to_string();
 
     assert_eq!(refusal, "volume pg is in use by service db: remove the service first");
 }

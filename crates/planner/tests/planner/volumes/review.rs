@@ -30,6 +30,7 @@ fn reviews(edit: impl Fn(&mut ServiceSpec)) -> [Result<VolumeReview, String>; 2]
     edit(&mut new);
     swarm_types::labels::derive(&mut new);
     [review_volumes(&view, db, Some(&old), &new), review_volumes(&view, ServiceId::MAX, None, &new)]
+        .map(|review| review.map_err(|refusal| refusal.to_string()))
 }
 
 fn scale(spec: &mut ServiceSpec, replicas: u64) {
@@ -88,7 +89,10 @@ fn volume_name_that_two_stacks_derive_is_refused() {
 
         let review = review_volumes(&view, ServiceId::MAX, None, &spec);
 
-        assert_eq!(review.is_err_and(|it| it.contains("belongs to stack shop")), is_refused);
+        assert_eq!(
+            review.is_err_and(|it| it.to_string().contains("belongs to stack shop")),
+            is_refused
+        );
     }
 }
 

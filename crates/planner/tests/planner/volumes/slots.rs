@@ -58,6 +58,7 @@ fn review(
     new.task.placement.constraints = vec![format!("node.hostname!=n{excluded}")];
     review_volumes(&view, id, view.service(&id).map(|it| &it.spec), &new)
         .map(|it| it.warnings.lines())
+        .map_err(|refusal| refusal.to_string())
 }
 
 #[test]

@@ -13,7 +13,8 @@ mod restores;
 
 use swarm_access::Caller;
 use swarm_planner::{
-    OperationRequest, VolumeDecision, as_proposed, cancel_operation, start_operation,
+    OperationRefusal, OperationRequest, VolumeDecision, as_proposed, cancel_operation,
+    start_operation,
 };
 use swarm_types::history::RestoreSource;
 use swarm_types::labels::Kind;
@@ -136,7 +137,7 @@ impl Fleet {
     }
 
     /// A user gives up a request that is refused.
-    fn ask_for(&mut self, decision: Result<VolumeDecision, String>) {
+    fn ask_for(&mut self, decision: Result<VolumeDecision, OperationRefusal>) {
         let group = decision.ok().map(|it| self.group_of(it));
         self.unanswered.extend(group);
     }

@@ -61,7 +61,8 @@ impl Fleet {
         let mut request = OperationRequest::new(self.cluster.ids.draw(), kind, "");
         stack.clone_into(&mut request.stack);
         let view = self.cluster.view();
-        let decision = start_operation(&view, &request, &mut self.cluster.ids, self.cluster.now)?;
+        let decision = start_operation(&view, &request, &mut self.cluster.ids, self.cluster.now)
+            .map_err(|refusal| refusal.to_string())?;
         self.ask_for(Ok(decision));
         Ok(())
     }

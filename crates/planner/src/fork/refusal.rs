@@ -1,0 +1,108 @@
+//! Why a fork, or a service in or next to one, is refused.
+
+use swarm_types::fork::SOURCE_LABEL;
+use swarm_types::isolation::Breach;
+use swarm_types::volume_policy::HISTORY_LABEL;
+
+use crate::facts::size_error::Excess;
+
+/// Why a stack cannot be forked, or a service doesn't fit a fork.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ForkRefusal {
+    /// The fork has its source's name.
+    #[error("a fork of stack {origin} needs another name, as in `swarm up -p rescue`")]
+    SameName {
+        /// The source stack's name.
+        origin: String,
+    },
+    /// The source is a fork.
+    #[error("stack {stack} is a fork itself: use --data-from {origin}")]
+    ForkOfFork {
+        /// The stack's name.
+        stack: String,
+        /// The source stack's name.
+        origin: String,
+    },
+    /// The stack already has objects.
+    #[error(
+        "--data-from needs a new stack, but {stack} has {object}: {advice}",
+        advice = new_stack_advice(*.is_fork)
+    )]
+    NotNew {
+        /// The stack's name.
+        stack: String,
+        /// Its kind and name.
+        object: String,
+        /// Whether the stack is a fork.
+        is_fork: bool,
+    },
+    /// The request names too many volumes.
+    #[error("the volume list {0}")]
+    TooManyVolumes(Excess),
+    /// The source has no saved state.
+    #[error("stack {origin:.255} has no saved data to copy")]
+    NoData {
+        /// The source stack's name.
+        origin: String,
+    },
+    /// A copy cannot get its name.
+    #[error("cannot copy volume {volume:.255}: the name {name:.255} is taken or invalid")]
+    CopyName {
+        /// The volume's name.
+        volume: String,
+        /// The copy's name.
+        name: String,
+    },
+    /// A service outside a fork has a fork's label.
+    #[error(
+        "service {service:.255} has the label {SOURCE_LABEL} outside of a fork: create a fork \
+         with --data-from"
+    )]
+    RecordOutsideFork {
+        /// The service's name.
+        service: String,
+    },
+    /// A service would mount the source's own volume.
+    #[error(
+        "volume {volume:.255} is external or has a fixed name, and the fork has no copy of it: \
+         only volumes of stack {origin} with {HISTORY_LABEL} are copied; mount another volume \
+         in an override file"
+    )]
+    NoCopy {
+        /// The volume's name.
+        volume: String,
+        /// The source stack's name.
+        origin: String,
+    },
+    /// Two volumes would get the same name.
+    #[error(
+        "volumes {volume:.255} and {other:.255} would have the same name in the fork: mount \
+         another volume in an override file"
+    )]
+    NameClash {
+        /// The volume's name.
+        volume: String,
+        /// The name of the other one.
+        other: String,
+    },
+    /// A fork's service could reach the outside.
+    #[error("{breach}: remove that setting in an override file, or leave this service out")]
+    WayOut {
+        /// The setting that crosses the boundary.
+        breach: Breach,
+    },
+    /// A service outside would reach into a fork.
+    #[error("{breach}: reach the fork with `swarm exec` or `swarm port-forward`")]
+    WayIn {
+        /// The setting that crosses the boundary.
+        breach: Breach,
+    },
+}
+
+fn new_stack_advice(is_fork: bool) -> &'static str {
+    if is_fork {
+        "to update this fork, leave out --data-from; for new data, choose another name"
+    } else {
+        "choose another name"
+    }
+}
