@@ -163,10 +163,22 @@ impl Review {
         self.volumes(name, review_declared(view, new.id, old, spec, effect.declarer))
     }
 
-    /// Declares the volumes of the files' services whose specs don't change.
+    /// Declares the volumes of the requested services whose specs don't change.
     fn kept_services(&mut self, effect: &Effect<'_>) -> Result<(), Refusal> {
         let Some(declarer) = effect.declarer else { return Ok(()) };
-        for file in declarer.files.iter().flat_map(|it| &it.services) {
+        let Some(files) = declarer.files else {
+            // `docker stack deploy` sends each spec again, also after a rollback or an import.
+            for (old, new) in effect.touched_services() {
+                if old.is_some_and(|old| old.spec == new.spec) {
+                    let spec = &new.spec;
+                    let volumes =
+                        review_declared(&self.after, new.id, Some(spec), spec, Some(declarer));
+                    self.volumes(&spec.annotations.name, volumes)?;
+                }
+            }
+            return Ok(());
+        };
+        for file in &files.services {
             let name = &file.spec.annotations.name;
             let Some(service) = effect.after.service_by_name(name) else { continue };
             if effect.before.service(&service.id).is_some_and(|it| it.spec == service.spec) {
