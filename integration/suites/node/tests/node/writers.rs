@@ -171,7 +171,7 @@ fn stopped_task_gives_way_to_volume_rm_but_a_stopped_container_does_not() {
     let _ = node.swarm(&Vec::from_iter(run.split(' '))).ok();
 
     let refused = node.swarm(&["volume", "rm", "s_data"]);
-    let _ = node.swarm(&["rm", "plain"]).ok();
+    let _ = node.docker("rm plain", &[]).ok();
     let removed = node.swarm(&["volume", "rm", "s_data"]);
 
     assert!(refused.refusal().contains("volume is in use"), "{refused}");
