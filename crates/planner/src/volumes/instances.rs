@@ -245,7 +245,7 @@ impl<'v> Instances<'v> {
             if other.id == service.id || other.spec.annotations.stack() != stack {
                 return false;
             }
-            // One starts only after the other has completed, so they never write together.
+            // One starts only after the other has completed, so it is not a second instance of that one.
             if runs_after(service, other) || runs_after(other, service) {
                 return false;
             }

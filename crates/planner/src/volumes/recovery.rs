@@ -117,7 +117,7 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
             continue;
         }
         let recovery = Recovery::of(view, volume);
-        // Without a standby copy, a member gets its data from the other members.
+        // Without a usable standby copy, a member gets its data from the other members.
         if recovery != Some(Recovery::Standby)
             && let Some(replace) = replacement(view, volume)
         {

@@ -198,7 +198,7 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
     }
     let status = &node.status;
     let availability = node.spec.availability;
-    // The node is up, but a user has drained or paused it.
+    // The node is not down, but it is drained or paused.
     let is_inactive = status.state != NodeState::Down && availability != Availability::Active;
     let remedy =
         if is_inactive { activation(view, node).into() } else { outage_advice(view, volume, node) };
@@ -225,7 +225,7 @@ fn outage_advice(view: &Snapshot, volume: &Volume, node: &Node) -> Advice {
     let mut remedies = vec![Remedy::harmless(format!("start {host} again"))];
     // A node that isn't down yet may only be restarting, so nothing is reset for it.
     let is_down = view.is_down(node.id);
-    // The volume has no standby copy or backup, but the service's other members have its data.
+    // No standby copy, history or backup can bring the data back, but the service's other members have it.
     if is_down
         && Recovery::of(view, volume).is_none()
         && let Some(replace) = replacement_remedy(view, volume)

@@ -7,7 +7,7 @@ use swarm_types::{Node, NodeId, OpenSession, Refusal, SessionId};
 
 use super::{Txn, Writer, invalid};
 
-/// Whether a node that opens a session comes back from an absence that its tasks did not outlast.
+/// Whether a node that opens a session comes back after it was down, or after a reboot of its host.
 fn is_return(node: &Node, open: &OpenSession) -> bool {
     // The managers had given the node up.
     if node.status.state == NodeState::Down {

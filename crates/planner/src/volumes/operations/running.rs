@@ -224,7 +224,7 @@ fn continued(
         && is_pooled(view, volume);
     activity.leaves_pool |= leaves_pool;
     if operation.kind == OperationKind::Restore {
-        // Unless the replaced copy joins the history, nothing can undo the restore.
+        // A replaced copy that doesn't join the history stays an old copy, and must not become obsolete.
         restore::kept_for(view, volume)?;
         obsolete::leave_to_history(&mut activity, volume);
         activity.forget_failures();
