@@ -60,7 +60,7 @@ impl Supply<'_> {
         });
         let failures = BTreeMap::from_iter(failures);
         let is_short = match holders.len() {
-            // No node can run the image.
+            // No node has a copy that it can run.
             0 => is_pinned,
             // The managers keep no spare copies, so only the effect of losing a holder counts.
             _ if !is_kept => !is_loaded && holders.iter().any(|lost| self.would_miss(uses, *lost)),

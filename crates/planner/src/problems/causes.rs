@@ -204,7 +204,7 @@ impl<'v> Causes<'v> {
         let stack = service.spec.annotations.stack();
         let mut suspects = vec![service];
         suspects.extend(self.needed(service, symptom.kind));
-        // No other service explains a task without a node.
+        // The loss of another service's data doesn't explain a task without a node.
         if !stack.is_empty() && !self.is_unplaced(service) {
             let data = self.statuses.iter().filter(|status| status.volume.stack == stack);
             let names = data.flat_map(|status| &status.services);
@@ -270,7 +270,7 @@ impl<'v> Causes<'v> {
         if now.since(lost_at) < RECOVERY_TIME {
             return Some(lost_at);
         }
-        // The time to recover starts again when a volume leaves the node.
+        // The time to recover starts again when a volume changes to another copy, as in a failover.
         if self.volumes_of(service).any(|status| recent_switch(&status.volume, now).is_some()) {
             return Some(lost_at);
         }

@@ -55,7 +55,7 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
         return None;
     }
     let is_free = |node: &Node| {
-        // A node that has a member would be the next crowded one.
+        // Only a node without a member is suggested.
         if homes.contains_key(&node.id) {
             return false;
         }

@@ -118,7 +118,7 @@ pub fn check_disruption(
         let needed = slots.len() as u64;
         let is_allowed = match impact {
             _ if absent.len() as u64 + needed <= service.spec.max_unavailable() => true,
-            // A member that is not healthy loses nothing, so such members are replaced one at a time.
+            // Members that are not healthy may be replaced beyond the budget, but only one at a time.
             Impact::Repair => {
                 absent.retain(|it| members.is_being_replaced(it.slot));
                 absent.is_empty()
