@@ -9,7 +9,7 @@ use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::object::volume_restore::{Restore, StackRestore};
-use swarm_types::{Change, ClusterTime, CopyId, NodeId, OperationId, Volume};
+use swarm_types::{Change, ClusterTime, CopyId, NodeId, OperationId, Timestamp, Volume};
 
 use super::refusal::OperationRefusal;
 use super::running::VolumeDecision;
@@ -112,11 +112,18 @@ pub(super) fn part_in(
     if source.volume != request.volume || !request.snapshot.is_empty() {
         return Err(OperationRefusal::ForeignSource { volume: request.volume.to_owned() });
     }
+    source.taken_at = source.taken_at.or_else(|| recorded_time(view, &source));
     volume.name().clone_into(&mut source.volume);
     check_source(volume, &source, request.id)?;
     let old_copy = old_copy(view, &source, node);
     let needs_pool = request.kind == OperationKind::Restore && needs_pool(view, volume);
     Ok(Some(Restore { source, owner: volume.stack.clone(), old_copy, needs_pool, stack: None }))
+}
+
+/// The time of the source if it is its volume's last backup, which a client may name by its id alone.
+fn recorded_time(view: &Snapshot, source: &RestoreSource) -> Option<Timestamp> {
+    let backup = view.volume_by_name(&source.volume)?.activity.last_backup.as_ref()?;
+    (source.kind == SourceKind::Backup && source.id == backup.snapshot).then_some(backup.taken_at)
 }
 
 fn needs_pool(view: &Snapshot, volume: &Volume) -> bool {

@@ -161,6 +161,24 @@ fn problem_of_a_failed_backup_has_the_reported_fault_and_its_advice() {
 }
 
 #[test]
+fn restore_that_names_the_last_backup_without_its_time_records_the_rewind() {
+    let (mut rig, _) = saved();
+    let backup = rig.activity("pg").last_backup.clone().expect("it was saved");
+    let source = RestoreSource::backup("pg", &backup.snapshot);
+
+    rig.start(Restore, "pg", None, |it| {
+        it.source = Some(source);
+        it.with_group = true;
+    })
+    .expect("it is accepted");
+    rig.finish();
+
+    for name in ["pg", "wal"] {
+        assert_eq!(rig.activity(name).old_copies[0].rewound_to, Some(backup.taken_at), "{name}");
+    }
+}
+
+#[test]
 fn damage_is_a_problem_until_the_data_was_read_again() {
     for (kind, snapshot, stays) in [
         (Backup, "", false),

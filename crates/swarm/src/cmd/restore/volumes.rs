@@ -158,7 +158,10 @@ async fn restore_one(
     let mut operation = VolumeOperation::new(OperationKind::Restore, name);
     operation.node = Some(point.node);
     operation.force = true;
-    operation.source = Some(history::RestoreSource::backup(name, &snapshot.id));
+    operation.source = Some(history::RestoreSource {
+        taken_at: snapshot.taken.as_ref().map(|span| *span.end()),
+        ..history::RestoreSource::backup(name, &snapshot.id)
+    });
     operation.stack = snapshot.stack.clone();
     match run(&operation, client, out).await {
         Err(error) if !error.is::<Exit>() => anyhow::bail!("{error:#}; {RETRY}"),
