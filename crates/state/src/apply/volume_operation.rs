@@ -37,6 +37,10 @@ impl Txn {
             let former = std::mem::replace(&mut volume.stack, stack.to_owned());
             volume.former_stacks.retain(|it| it != stack);
             volume.former_stacks.push(former);
+            // Those revisions are the former stack's, and this one has others with the same numbers.
+            for old in &mut volume.activity.old_copies {
+                old.revision = None;
+            }
         }
         self.update(volume, Writer::Planner)?;
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_planner::{as_proposed, update_labels};
+use swarm_types::history::StackRevision;
 use swarm_types::object::deployment::DataEffectKind::{Adopted, Interrupted, Taken, Unprotected};
 use swarm_types::object::volume_operation::BackupRecord;
 use swarm_types::spec::mount::VolumeOptions;
@@ -158,6 +159,19 @@ fn admin_adopts_a_declared_volume_and_the_plan_names_who_gains_access() {
             assert_labels(&rig, labels);
         }
     }
+}
+
+#[test]
+fn old_copy_of_a_taken_volume_names_no_revision_of_the_former_stack() {
+    let mut rig = on_volume_of("old");
+    let Volume { id, mut activity, .. } = pg(&rig);
+    activity.leave_generation(1, "restore", swarm_types::ClusterTime::default());
+    activity.old_copies[0].revision = Some(StackRevision { deployment: rig.ids.draw(), number: 1 });
+    rig.world.change(Change::SetVolumeActivity(id, Box::new(activity)));
+
+    rig.submit(&owning(""), DeployOptions::default());
+
+    assert_eq!(pg(&rig).activity.old_copies[0].revision, None);
 }
 
 #[test]
