@@ -209,10 +209,16 @@ impl Plan {
         let title = format!("{} {}", object.kind, object.name);
         let settings = self.settings(object, values);
         if settings.is_empty() {
-            (object.action == DeployAction::Update).then_some(title)
+            (object.action == DeployAction::Update && !self.is_adopted(&title)).then_some(title)
         } else {
             Some(format!("{title}: {}", list(settings)))
         }
+    }
+
+    /// Whether the line `adopts` or `takes` names the object with this title, such as `volume pg`.
+    fn is_adopted(&self, title: &str) -> bool {
+        let lines = [self.data(DataEffectKind::Adopted), self.data(DataEffectKind::Taken)].concat();
+        lines.iter().any(|line| line == title || line.starts_with(&format!("{title} ")))
     }
 
     /// The settings of a service, or the labels of a volume, that change.
@@ -287,6 +293,26 @@ mod tests {
 
     use super::*;
     use crate::view::fixture;
+
+    #[test]
+    fn volume_that_only_changes_its_stack_has_one_line() {
+        let volume = |name| PlannedObject::new("volume", name, DeployAction::Update);
+        let outcome = DeployOutcome {
+            objects: vec![volume("pg"), volume("pg2")],
+            data_effects: vec![swarm_types::object::deployment::DataEffect {
+                kind: DataEffectKind::Taken,
+                service: "db".to_owned(),
+                data: "volume pg2 from stack old".to_owned(),
+            }],
+            ..DeployOutcome::default()
+        };
+        let plan = Plan { outcome, present: Vec::new() };
+
+        let lines = summary("s", "c", plan.effects(ShowValues::default()));
+
+        let expected = ["  changes        volume pg", "  takes          volume pg2 from stack old"];
+        assert_eq!(lines[1..], expected);
+    }
 
     #[test]
     fn summary_names_variables_and_shows_their_values_only_on_request() {
