@@ -102,8 +102,13 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     binds::check_stack(client, &stack, &args.files.files)?;
     let mut stack = prepare(stack, &args.images, client, out).await?;
     stack.provenance = args.message.provenance(&files::folder(&args.files.files)?, out).await;
-    stack.data_from = args.fork.request(&stack.name, args.plan, client, out).await?;
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
+    // A fork that the managers refuse should leave no snapshot.
+    if let Some(trial) = args.fork.trial(args.plan, client).await {
+        stack.data_from = Some(trial);
+        client.deploy_stack(&stack, &options, WriteMode::DryRun).await?;
+    }
+    stack.data_from = args.fork.request(&stack.name, args.plan, client, out).await?;
     if args.plan.dry_run {
         return dry_run_result(
             preview(&stack, &options, &[], args.plan.values, client, out).await?,

@@ -38,6 +38,28 @@ pub(crate) struct ForkArgs {
 }
 
 impl ForkArgs {
+    /// If [`Self::request`] would take a snapshot: a request on the newest existing ones, with which a dry
+    /// run can find a refusal first. `None` also if they don't cover the volumes or cannot be read;
+    /// `request` reports what matters of that.
+    pub(crate) async fn trial(&self, plan: PlanArgs, client: &Client) -> Option<ForkRequest> {
+        let source = self.data_from.as_ref()?;
+        if self.at.is_some() || self.snapshot.is_some() || plan.dry_run {
+            return None;
+        }
+        let now = Timestamp::now();
+        let choice = newest_states(source, now, client).await.ok()?;
+        if choice.unchanged.iter().any(|it| it.reason == UnchangedReason::Missing) {
+            return None;
+        }
+        Some(ForkRequest {
+            fork: Fork { source: source.clone(), allows_outbound: self.allow_outbound },
+            states: choice.sources(),
+            // The real snapshot will belong to the present specs.
+            taken_at: now,
+            revision: None,
+        })
+    }
+
     /// Chooses and prints the states that `stack` starts on; `None` without `--data-from`.
     pub(crate) async fn request(
         &self,
@@ -99,15 +121,7 @@ impl ForkArgs {
             Target::Id(id.clone())
         } else if plan.dry_run {
             // A dry run takes no snapshot. The newest ones cover the same volumes.
-            let timeline = client.timeline(&subject, Backups::Skip).await?;
-            let mut choice = client.choose_among(&timeline, &Target::At(now), None).await?;
-            for it in choice.unchanged.iter_mut().filter(|it| it.reason == UnchangedReason::Missing)
-            {
-                if timeline.volumes.get(&it.volume).is_some_and(|volume| !volume.has_history) {
-                    it.reason = UnchangedReason::NoHistory;
-                }
-            }
-            return Ok(choice);
+            return newest_states(source, now, client).await;
         } else {
             let taken = out.during("taking a restore point", client.snapshot_stack(source)).await?;
             out.warn_once(&taken.warnings);
@@ -117,6 +131,17 @@ impl ForkArgs {
             .during("reading the snapshots", client.choose_states(&subject, &target, None))
             .await?)
     }
+}
+
+async fn newest_states(source: &str, now: Timestamp, client: &Client) -> anyhow::Result<Choice> {
+    let timeline = client.timeline(&Subject::Stack(source.to_owned()), Backups::Skip).await?;
+    let mut choice = client.choose_among(&timeline, &Target::At(now), None).await?;
+    for it in choice.unchanged.iter_mut().filter(|it| it.reason == UnchangedReason::Missing) {
+        if timeline.volumes.get(&it.volume).is_some_and(|volume| !volume.has_history) {
+            it.reason = UnchangedReason::NoHistory;
+        }
+    }
+    Ok(choice)
 }
 
 /// Says how to remove the volumes that a removed fork leaves behind. The removal has succeeded, so a failure

@@ -108,6 +108,13 @@ fn story_fork_has_the_data_and_reaches_no_other_stack() {
     rig.run("up -p rescue --data-from shop");
     rig.in_database("shop", "echo second >>/data/rows");
     rig.run("up -p trial --data-from shop --allow-outbound");
+    let manual = || rig.swarm("stack snapshots shop").ok().matches("manual").count();
+    let before = manual();
+    for deploy in ["up -p trial", "stack deploy -c compose.yaml trial"] {
+        let refused = rig.swarm(&format!("{deploy} --data-from shop"));
+        assert!(!refused.refusal().contains("Forking"), "{refused}");
+    }
+    assert_eq!(manual(), before);
 
     let rows = |stack| rig.in_database(stack, "busybox wget -qO- http://db/rows");
     rig.in_database("rescue", "echo forked >>/data/rows");
