@@ -53,7 +53,10 @@ pub(crate) fn check_owner(
             "create another one with --label com.docker.stack.namespace=STACK, and let an admin \
              make the deploy that switches to it"
         }
-        ("volume", "") => "use a volume that a service of the stack has created, or ask an admin",
+        ("volume", "") => {
+            "use a volume that a service of the stack has created, or ask an admin to deploy files \
+             that declare this one with `name:` instead of `external: true`"
+        }
         ("service", "") => "deploy it as part of a stack, or ask an admin",
         _ => return check_stack(caller, &object, stack),
     };

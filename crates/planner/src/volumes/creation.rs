@@ -1,4 +1,4 @@
-//! The scope and the labels of a volume that the managers don't track yet.
+//! The scope, the labels and the stack of a volume that the managers don't track yet.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Meta, Node, Volume, VolumeId};
 
-use super::declaration::declared_labels;
+use super::declaration::{claims, declared_labels};
 use super::locate::discover;
 use crate::facts::constraint;
 use crate::facts::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, users_of};
@@ -82,6 +82,11 @@ pub(crate) fn new_volume(
     let suitable = |node: &Node| constraint::met(&mounter.task.placement.constraints, node);
     let holder = discover(view, &mount.name, None, suitable).ok().flatten();
     let node = if scope == VolumeScope::Single { holder.map(|node| node.id) } else { None };
+    let stack = mounter.annotations.stack();
+    let is_claimed =
+        mount.is_anonymous || std::iter::once(mount).chain(&same).any(|it| claims(it, stack));
+    // An external volume existed before the stack, so it stays outside, as an imported one does.
+    let stack = if is_claimed || !exists_outside(view, &mount.name, stack) { stack } else { "" };
     labels.remove(SCOPE_LABEL);
     let annotations = Annotations::of(Kind::Volume, mount.name.clone(), labels);
     Volume {
@@ -95,8 +100,14 @@ pub(crate) fn new_volume(
         } else {
             CurrentCopy::Initial
         },
-        ..blank_volume(id, annotations, mounter.annotations.stack())
+        ..blank_volume(id, annotations, stack)
     }
+}
+
+/// Whether a node has a volume of this name whose labels don't give it to `stack`.
+fn exists_outside(view: &Snapshot, name: &str, stack: &str) -> bool {
+    let mut copies = view.nodes_reporting(name).filter_map(|node| node.volume(name));
+    copies.any(|copy| copy.stack != stack)
 }
 
 /// A `single` volume in slot 1 that has neither data nor a node yet.

@@ -202,7 +202,7 @@ pub(super) fn kept_labels(
 }
 
 /// Whether the mount declares its volume as the stack's own. The mount of an external volume has no labels.
-fn claims(mount: &TrackedMount, stack: &str) -> bool {
+pub(super) fn claims(mount: &TrackedMount, stack: &str) -> bool {
     mount.labels.get(NAMESPACE_LABEL).is_some_and(|it| it == stack)
 }
 

@@ -59,6 +59,7 @@ mirror!(ReportedVolume {
     scope: maybe_word,
     mark: maybe,
     images: list,
+    stack: same,
     has_container_writer: same,
     is_empty: same,
     is_pooled: same

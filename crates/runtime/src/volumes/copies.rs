@@ -14,12 +14,16 @@ use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, VolumeScope,
 };
+use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::volume_names::stale_name;
 use swarm_types::{CopyId, IdSource};
 
 use super::store::{self, MARK};
 use super::{NewVolume, Volume, images, pooled, snapshots};
 use crate::{Error, Runtime, Status};
+
+/// In bytes. A longer label names no stack, and would only bloat the node's report.
+const MAX_STACK_NAME: usize = 255;
 
 #[derive(Serialize, Deserialize)]
 struct StoredMark {
@@ -239,6 +243,7 @@ fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
     // A server may not answer, and a new access time could make a pooled copy look changed.
     let is_plain_copy = mark.is_some() && volume.options.is_empty() && !volume.is_pooled;
     let has_no_entry = || volume.mountpoint.read_dir().is_ok_and(|mut it| it.next().is_none());
+    let stack = volume.labels.get(NAMESPACE_LABEL).filter(|name| name.len() <= MAX_STACK_NAME);
     Ok(ReportedVolume {
         name: volume.name.clone(),
         is_empty: is_plain_copy && has_no_entry(),
@@ -246,6 +251,7 @@ fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
         is_pooled: volume.is_pooled,
         has_container_writer: false,
         announced_pause: std::time::Duration::ZERO,
+        stack: stack.cloned().unwrap_or_default(),
         scope: VolumeScope::of_labels(&volume.labels),
         mark,
         images: images::records(dir, &volume.name)

@@ -342,6 +342,8 @@ pub struct ReportedVolume {
     pub name: String,
     /// Its options name a server, a folder of the host or tmpfs, so Swarm does not own its data.
     pub is_unmanaged: bool,
+    /// The stack that its labels name; empty without one.
+    pub stack: String,
     /// The scope that its labels set.
     pub scope: Option<VolumeScope>,
     /// `None` if it has never been the copy of a `single` volume.

@@ -2,6 +2,7 @@
 
 use swarm_types::NodeId;
 use swarm_types::object::volume::ReportedVolume;
+use swarm_types::spec::mount::VolumeOptions;
 
 use super::admission::as_deployer;
 use super::folders::cluster;
@@ -76,4 +77,41 @@ fn refusal_of_replicas_names_a_label_that_the_file_can_set() {
 
     assert!(error.to_string().ends_with("swarm.shared-folders=/data"), "{error}");
     advised.unwrap();
+}
+
+#[test]
+fn existing_volume_joins_only_a_stack_that_declares_it_or_that_its_labels_name() {
+    for (label_of_copy, is_declared, expected) in [
+        (Some(""), false, ""),
+        (Some("other"), false, ""),
+        (Some("s"), false, "s"),
+        (Some(""), true, "s"),
+        (None, false, "s"),
+    ] {
+        let (mut rig, nodes) = cluster();
+        if let Some(stack) = label_of_copy {
+            let node = nodes[0];
+            let session = rig.world.view().node(&node).unwrap().session.clone().unwrap().id;
+            let name = "media".to_owned();
+            let volumes =
+                vec![ReportedVolume { name, stack: stack.to_owned(), ..Default::default() }];
+            rig.world.change(Change::ReportVolumes { node, session, volumes, pool: None });
+        }
+        let mut files = project("s", "db:1", "media");
+        if is_declared {
+            let labels = [(NAMESPACE_LABEL.to_owned(), "s".to_owned())].into();
+            container(&mut files.services[0].spec).mounts[0].volume =
+                Some(VolumeOptions { labels, ..VolumeOptions::default() });
+        }
+
+        rig.deploy(&files);
+
+        let stack = rig.world.view().volume_by_name("media").unwrap().stack.clone();
+        assert_eq!(stack, expected, "{label_of_copy:?} {is_declared}");
+        if expected.is_empty() {
+            let update = project("s", "db:2", "media");
+            let error = as_deployer(rig).plan(&update, DeployOptions::default()).unwrap_err();
+            assert!(error.to_string().contains("volume media"), "{error}");
+        }
+    }
 }
