@@ -18,6 +18,7 @@ use swarm_types::{ClusterTime, Service, Task, TaskState};
 use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict};
 use super::later_changes::LaterChanges;
+use crate::facts::slots::Slot;
 use crate::facts::slots::eligibility::no_suitable_node;
 use crate::orchestrate::budget::blocked_update;
 use crate::plan::disruption::OverBudget;
@@ -47,18 +48,20 @@ pub fn service_progress(
     let later = LaterChanges::of(service, revision);
     let verdict = verdict(view, service, &health, now);
     let is_reachable = networks_applied && !has_no_node;
-    let end = outcome(verdict, health.failed_update(), is_reachable, &later);
-    let awaits_stability = end.state == ConvergenceState::Pending && !has_no_node;
-    let rest = if awaits_stability { time_until_stable(&health, now) } else { None };
-    let failed = if later.superseded_by.is_some() {
+    let result = outcome(verdict, health.failed_update(), is_reachable, &later);
+    let awaits_stability = result.state == ConvergenceState::Pending && !has_no_node;
+    let stable_in = if awaits_stability { time_until_stable(&health, now) } else { None };
+    let failed_task = if later.superseded_by.is_some() {
         // The tasks belong to another user's change.
         None
-    } else if end.state == ConvergenceState::Failed {
+    } else if result.state == ConvergenceState::Failed {
+        // The wait has failed, so a task from before the change is shown too.
         last_failed(view, service, &health, ClusterTime(0))
     } else {
         last_failed(view, service, &health, health.since)
     };
-    let drain = health.drain(now).filter(|it| now.since(it.task.desired_since) >= QUICK_STOP);
+    let slow_drain =
+        health.drain(now).filter(|drain| now.since(drain.task.desired_since) >= QUICK_STOP);
     ServiceProgress {
         running: if health.stays_paused { health.slots.serving() } else { health.slots.ready() },
         wanted: health.slots.desired,
@@ -67,11 +70,11 @@ pub fn service_progress(
         rolling_back: rollback.cloned(),
         slots: slots(&health, blocked_update(view, service, now).as_ref(), now),
         unplaced: (has_no_node || health.slots.is_unplaced).then(|| no_suitable_node(service)),
-        draining: drain.map(|it| it.to_string()),
-        stable_in_secs: rest.map(whole_seconds),
-        failed: failed.map(|task| task.id),
+        draining: slow_drain.map(|drain| drain.to_string()),
+        stable_in_secs: stable_in.map(whole_seconds),
+        failed: failed_task.map(|task| task.id),
         warning: health.warning(),
-        ..end
+        ..result
     }
 }
 
@@ -101,41 +104,48 @@ fn verdict<'v>(
 /// The rest of the monitor period; `None` if it is over, or the service still waits for a task to start
 /// or stop.
 fn time_until_stable(health: &Health<'_>, now: ClusterTime) -> Option<Duration> {
-    let stable_at = health.stable_at_all()?;
+    let stable_at = health.all_stable_at()?;
     if stable_at <= now || health.has_leaving_task() {
         return None;
     }
     Some(stable_at.since(now))
 }
 
-/// The state of the wait and why it has failed, without the progress. Healthy tasks end it only if the service
-/// `is_reachable`.
+/// The state of the wait and why it has failed. The other fields have their defaults.
+///
+/// Healthy tasks end the wait only if the service `is_reachable`.
 fn outcome(
     verdict: Verdict,
     failed_update: Option<&UpdateStatus>,
     is_reachable: bool,
     later: &LaterChanges<'_>,
 ) -> ServiceProgress {
-    let of_state = |state| ServiceProgress { state, ..ServiceProgress::default() };
-    let failed = |failure, update: Option<&UpdateStatus>| ServiceProgress {
-        failure,
-        failed_update: update.cloned(),
-        ..of_state(ConvergenceState::Failed)
-    };
+    let in_state = |state| ServiceProgress { state, ..ServiceProgress::default() };
     if let Some(revision) = later.superseded_by {
         let text = format!("this change was superseded by an update from {}", revision.author);
-        return failed(Some(Fault::note(text)), None);
+        return ServiceProgress {
+            failure: Some(Fault::note(text)),
+            ..in_state(ConvergenceState::Failed)
+        };
     }
-    match verdict {
-        Verdict::Failed(fault) => failed(Some(fault.to_fault()), failed_update),
-        Verdict::Healthy if is_reachable => {
-            match later.rollback.and_then(|it| it.update.as_ref()) {
-                Some(rollback) => failed(None, Some(rollback)),
-                None => of_state(ConvergenceState::Converged),
-            }
-        }
-        Verdict::Healthy | Verdict::Pending(_) => of_state(ConvergenceState::Pending),
+    if let Verdict::Failed(fault) = &verdict {
+        return ServiceProgress {
+            failure: Some(fault.to_fault()),
+            failed_update: failed_update.cloned(),
+            ..in_state(ConvergenceState::Failed)
+        };
     }
+    if verdict != Verdict::Healthy || !is_reachable {
+        return in_state(ConvergenceState::Pending);
+    }
+    // The service is healthy only because the managers have rolled the change back.
+    if let Some(rollback) = later.rollback.and_then(|revision| revision.update.as_ref()) {
+        return ServiceProgress {
+            failed_update: Some(rollback.clone()),
+            ..in_state(ConvergenceState::Failed)
+        };
+    }
+    in_state(ConvergenceState::Converged)
 }
 
 /// Whether the service has a task, for a job in its present run.
@@ -159,6 +169,7 @@ fn last_failed<'v>(
     failed.filter(|task| task.status.applied_at >= since).max_by_key(|task| task.status.applied_at)
 }
 
+/// How many tasks of a job run at once; `None` unless the service is a job.
 fn concurrent(service: &Service, health: &Health<'_>) -> Option<u64> {
     match service.spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, .. } => Some(max_concurrent),
@@ -167,31 +178,51 @@ fn concurrent(service: &Service, health: &Health<'_>) -> Option<u64> {
     }
 }
 
-/// Selects the task to show for each slot. As in Docker, it is the task with the lowest desired state. Of
-/// several such tasks, one that has not failed comes first, then the one with the highest state.
-fn slots(health: &Health<'_>, over: Option<&OverBudget>, now: ClusterTime) -> Vec<SlotProgress> {
-    let all = &health.slots;
-    let present =
-        all.all.iter().filter(|it| !all.fresh(it).is_empty() || !all.outdated(it).is_empty());
-    let slots = present.zip(1..).filter_map(|(slot, number)| {
-        // An update that stays paused won't replace the outdated tasks, so they count too.
-        let outdated = if health.stays_paused { all.outdated(slot) } else { Vec::new() };
-        let task = all.fresh(slot).into_iter().chain(outdated).rev().min_by_key(|task| {
-            let has_failed = task.status.state > TaskState::Complete;
-            (task.desired, has_failed, Reverse(task.status.state))
-        })?;
-        let gap =
-            if all.is_current(task) { all.rollout_gap(slot, now) } else { all.gap(slot, now) };
-        let fault = match over {
+/// The progress of each slot that has a task to show. `over_budget` says why the disruption budget holds
+/// the update back, if it does.
+fn slots(
+    health: &Health<'_>,
+    over_budget: Option<&OverBudget>,
+    now: ClusterTime,
+) -> Vec<SlotProgress> {
+    let slots = &health.slots;
+    let occupied = slots
+        .all
+        .iter()
+        .filter(|slot| !slots.fresh(slot).is_empty() || !slots.outdated(slot).is_empty());
+    let mut progress = Vec::new();
+    for (slot, number) in occupied.zip(1..) {
+        let Some(task) = task_to_show(health, slot) else { continue };
+        let gap = if slots.is_current(task) {
+            slots.rollout_gap(slot, now)
+        } else {
+            slots.gap(slot, now)
+        };
+        let fault = match over_budget {
             // The task is prepared, but the disruption budget holds the update back.
             Some(over) if task.status.state == TaskState::Ready => Some(Fault::note(over.status())),
-            _ => gap.and_then(|it| it.obstacle.reason()),
+            _ => gap.and_then(|gap| gap.obstacle.reason()),
         };
-        Some(SlotProgress { number, node: slot.node, state: task.status.state, fault })
-    });
-    slots.collect()
+        progress.push(SlotProgress { number, node: slot.node, state: task.status.state, fault });
+    }
+    progress
 }
 
+/// As in Docker, a slot shows its task with the lowest desired state. Of several such tasks, one that has not
+/// failed comes first, then the one with the highest state.
+fn task_to_show<'v>(health: &Health<'v>, slot: &Slot<'v>) -> Option<&'v Task> {
+    let mut tasks = health.slots.fresh(slot);
+    // An update that stays paused won't replace the outdated tasks, so they count too.
+    if health.stays_paused {
+        tasks.extend(health.slots.outdated(slot));
+    }
+    tasks.into_iter().rev().min_by_key(|task| {
+        let has_failed = task.status.state > TaskState::Complete;
+        (task.desired, has_failed, Reverse(task.status.state))
+    })
+}
+
+/// Rounds up.
 fn whole_seconds(span: Duration) -> u64 {
     span.as_secs() + u64::from(span.subsec_nanos() > 0)
 }

@@ -39,53 +39,74 @@ pub(super) fn judge<'v>(
     if is_within_ratio(service, health) {
         return Crashes::Tolerated;
     }
-    let mut needed = changing.filter(|other| may_need(view, service, other));
-    let ready_at = needed.try_fold(health.since, |at, it| Some(at.max(started_at(view, it)?)));
-    let Some(ready_at) = ready_at else { return Crashes::Excused };
+    let mut dependencies_up_at = health.since;
+    for dependency in changing.filter(|other| may_need(view, service, other)) {
+        // The dependency is still starting, which may explain every crash so far.
+        let Some(up_at) = first_healthy_at(view, dependency) else { return Crashes::Excused };
+        dependencies_up_at = dependencies_up_at.max(up_at);
+    }
     let slots = &health.slots;
-    let crashed = slots.fresh_tasks().filter(|task| {
+    let unexcused = slots.fresh_tasks().filter(|task| {
         slots.rule.is_crash(task)
             && task.meta.created_at >= health.since
-            && task.started_at() >= ready_at
+            && task.started_at() >= dependencies_up_at
     });
-    crashed.max_by_key(|task| task.status.applied_at).map_or(Crashes::Excused, Crashes::Fatal)
+    match unexcused.max_by_key(|task| task.status.applied_at) {
+        Some(last) => Crashes::Fatal(last),
+        // Each crashed task had started before its dependencies were up.
+        None => Crashes::Excused,
+    }
 }
 
-/// Whether `max_failure_ratio` allows failures in that many slots.
+/// Whether the share of slots with a failure since the change is at most `max_failure_ratio`.
 fn is_within_ratio(service: &Service, health: &Health<'_>) -> bool {
-    let millionths = service.spec.update.as_ref().map_or(0, |it| it.max_failure_millionths);
+    let allowed_millionths =
+        service.spec.update.as_ref().map_or(0, |update| update.max_failure_millionths);
     let failing = health.slots.all.iter().filter(|slot| health.failures_in(slot) > 0).count();
-    failing as u128 * 1_000_000 <= u128::from(millionths) * u128::from(health.slots.desired)
+    failing as u128 * 1_000_000 <= u128::from(allowed_millionths) * u128::from(health.slots.desired)
 }
 
-/// Compose files often omit `depends_on`, so each service that the tasks can reach counts too. A service
-/// that waits for others does not: it may wait for this one.
+/// Whether `service` may crash because `other` hasn't started yet.
 fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
-    let names = |from: &Service, to: &Service| {
-        let name = &to.spec.annotations.name;
-        from.spec.depends_on.iter().any(|it| it.service.eq_ignore_ascii_case(name))
-    };
     if other.id == service.id {
         return false;
     }
-    if names(service, other) {
+    if depends_on(service, other) {
         return true;
     }
-    let joins =
-        |from: &Service, to: &Service| from.spec.task.is_sidecar_of(&to.spec.annotations.name);
-    let targets = |it: &Service| Vec::from_iter(it.spec.task.networks.iter().map(|it| it.target));
-    let shares_network =
-        targets(service).iter().any(|it| *it != NetworkTarget::None && targets(other).contains(it));
-    let reaches = shares_network || joins(service, other) || joins(other, service);
-    let waits = names(other, service) || unmet_dependency(view, other).is_some();
-    reaches && !waits
+    // Compose files often omit `depends_on`, so each service that the tasks can reach counts too.
+    if !can_reach(service, other) {
+        return false;
+    }
+    // A service that waits for others doesn't count, because it may wait for this one.
+    let waits = depends_on(other, service) || unmet_dependency(view, other).is_some();
+    !waits
 }
 
-/// When the first task of the present spec got the verdict "healthy"; `None` until then. A later crash does not
+/// Whether the `depends_on` of `service` lists `other`.
+fn depends_on(service: &Service, other: &Service) -> bool {
+    let name = &other.spec.annotations.name;
+    service.spec.depends_on.iter().any(|dependency| dependency.service.eq_ignore_ascii_case(name))
+}
+
+/// Whether the services share a network, or one is a sidecar of the other.
+fn can_reach(service: &Service, other: &Service) -> bool {
+    let shares_network = service.spec.task.networks.iter().any(|own| {
+        own.target != NetworkTarget::None
+            && other.spec.task.networks.iter().any(|theirs| theirs.target == own.target)
+    });
+    shares_network
+        || service.spec.task.is_sidecar_of(&other.spec.annotations.name)
+        || other.spec.task.is_sidecar_of(&service.spec.annotations.name)
+}
+
+/// When the first task of the current spec got the verdict "healthy"; `None` until then. A later crash does not
 /// count, so two services that keep crashing do not excuse each other.
-fn started_at(view: &Snapshot, service: &Service) -> Option<ClusterTime> {
+fn first_healthy_at(view: &Snapshot, service: &Service) -> Option<ClusterTime> {
     let slots = ServiceSlots::of(view, service);
-    if slots.desired == 0 || service.spec.is_scheduled() && !service.blocks_release() {
+    let only_runs_on_schedule = service.spec.is_scheduled() && !service.blocks_release();
+    // There is no task to wait for, so the service counts as healthy from the beginning.
+    if slots.desired == 0 || only_runs_on_schedule {
         return Some(ClusterTime::default());
     }
     let healthy = slots.fresh_tasks().filter(|task| !task.verdict.is_failed());

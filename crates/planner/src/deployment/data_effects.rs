@@ -18,9 +18,11 @@ use crate::volumes::writers::{Data, written, written_in};
 
 /// The effects of the planned `objects`, which lead from `view` to `after`.
 pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -> Vec<DataEffect> {
-    let services = || objects.iter().filter(|it| it.kind == "service");
-    let restarted = services().filter(|it| !it.replaced_tasks.is_empty());
-    let restarted = BTreeSet::from_iter(restarted.map(|it| it.name.as_str()));
+    let services = || objects.iter().filter(|object| object.kind == "service");
+    let restarted: BTreeSet<&str> = services()
+        .filter(|object| !object.replaced_tasks.is_empty())
+        .map(|object| object.name.as_str())
+        .collect();
     let mut effects = Vec::new();
     for object in services() {
         let old: Option<&Service> = view.service_by_name(&object.name).map(AsRef::as_ref);
@@ -31,22 +33,24 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             data: data.to_string(),
         };
         if let Some(old) = old {
-            // A sidecar restarts with its primary.
-            let mut primaries = chain(after, &old.spec).into_iter();
-            let follows_primary =
-                primaries.any(|it| restarted.contains(it.spec.annotations.name.as_str()));
-            let slots = match new {
-                Some(new) if !follows_primary => stopped_slots(view, old, new, object),
+            let primary_restarts = chain(after, &old.spec)
+                .into_iter()
+                .any(|primary| restarted.contains(primary.spec.annotations.name.as_str()));
+            let interrupted_slots = match new {
+                Some(new) if !primary_restarts => stopped_slots(view, old, new, object),
+                // The service is removed, or is a sidecar that restarts with its primary.
                 _ => running_slots(view, old, |_| true),
             };
-            let data = exclusive_data(view, old, slots);
-            effects.extend(data.into_iter().map(|it| effect(DataEffectKind::Interrupted, it)));
+            for data in exclusive_data(view, old, interrupted_slots) {
+                effects.push(effect(DataEffectKind::Interrupted, data));
+            }
         }
         if let Some(new) = new
             && object.action != DeployAction::Keep
         {
-            let empty = empty_volumes(view, after, old, new);
-            effects.extend(empty.into_iter().map(|it| effect(DataEffectKind::StartsEmpty, it)));
+            for volume in empty_volumes(view, after, old, new) {
+                effects.push(effect(DataEffectKind::StartsEmpty, volume));
+            }
         }
     }
     effects.extend(unprotected(view, after));
@@ -62,6 +66,7 @@ fn stopped_slots(
 ) -> BTreeSet<u64> {
     let is_replaced = |task: &Task| object.replaced_tasks.contains(&task.id);
     let wanted = concurrency(&new.spec);
+    // Without a scale-down, only the replaced tasks stop.
     if wanted >= concurrency(&old.spec) {
         return running_slots(view, old, is_replaced);
     }
@@ -106,12 +111,21 @@ fn empty_volumes(
     old: Option<&Service>,
     new: &Service,
 ) -> Vec<Data> {
-    let known = old.map(|it| planned_volumes(view, it.id, &it.spec)).unwrap_or_default();
-    let planned = planned_volumes(view, new.id, &new.spec);
-    let added = planned.into_iter().filter(|name| !known.contains(name));
-    let is_copied =
-        |name: &str| after.volume_by_name(name).is_some_and(|it| it.blocking_operation().is_some());
-    added.filter(|name| !has_data(view, name) && !is_copied(name)).map(Data::Volume).collect()
+    let mounted_before =
+        old.map(|service| planned_volumes(view, service.id, &service.spec)).unwrap_or_default();
+    let mut empty = Vec::new();
+    for name in planned_volumes(view, new.id, &new.spec) {
+        if mounted_before.contains(&name) || has_data(view, &name) {
+            continue;
+        }
+        // An operation fills the volume before a task mounts it, as in a new fork.
+        let gets_copy =
+            after.volume_by_name(&name).is_some_and(|volume| volume.blocking_operation().is_some());
+        if !gets_copy {
+            empty.push(Data::Volume(name));
+        }
+    }
+    empty
 }
 
 /// The stops of the conversions that a release causes. `after` must know who has made the release, because only
@@ -140,13 +154,14 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
     for old in view.volumes() {
         let Some(new) = after.volume_by_name(old.name()) else { continue };
         let policy = old.policy();
-        // The default retention protects nothing on a volume without backups.
-        let has_retention = policy.retention.is_some()
+        let uses_retention = policy.retention.is_some()
             || policy.schedule.is_some()
             || old.activity.last_backup.is_some();
-        let mut dropped = Protection::dropped(policy, new.policy());
-        dropped.retain(|it| has_retention || *it != Protection::Retention);
-        for protection in dropped {
+        for protection in Protection::dropped(policy, new.policy()) {
+            // The default retention protects nothing on a volume without backups.
+            if protection == Protection::Retention && !uses_retention {
+                continue;
+            }
             let user = users_of(after, old.name(), old.slot).into_iter().next();
             effects.push(DataEffect {
                 kind: DataEffectKind::Unprotected,
@@ -158,12 +173,13 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
     effects
 }
 
-/// A task is in state STARTING until its first health check passes.
+/// Whether the task's process runs and should keep running. A task is in state STARTING until its first
+/// health check passes.
 fn runs(task: &Task) -> bool {
     task.wanted() && matches!(task.status.state, TaskState::Starting | TaskState::Running)
 }
 
-/// False for a volume that each node has for itself.
+/// Whether the data exists only once in the cluster. False for a volume that each node has for itself.
 fn is_exclusive(view: &Snapshot, data: &Data) -> bool {
     match data {
         Data::Volume(name) => {

@@ -11,7 +11,7 @@ pub(super) fn of_files(stack: &StackSpec) -> BTreeSet<String> {
     active.chain(&stack.inactive_services).cloned().collect()
 }
 
-/// The same for the files of a revision.
+/// The names of the services that the files of a stored revision defined.
 pub(super) fn of_revision(view: &Snapshot, stack: &str, revision: u64) -> BTreeSet<String> {
     let found = view.deployments_of(stack).filter(|it| it.revision == revision);
     found

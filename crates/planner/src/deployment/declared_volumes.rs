@@ -30,7 +30,8 @@ pub(super) fn add_to(plan: &mut DeployPlan, view: &Snapshot, after: &Snapshot) {
     }
 }
 
-/// Only the keys, because a pre-backup command may contain a password.
+/// The keys of the labels that differ. The values are left out, because a pre-backup command may contain a
+/// password.
 fn changed_labels(old: &Volume, new: &Volume) -> Vec<String> {
     let before = &old.annotations.labels;
     let after = &new.annotations.labels;
@@ -42,19 +43,23 @@ fn changed_labels(old: &Volume, new: &Volume) -> Vec<String> {
     keys.into_iter().map(str::to_owned).collect()
 }
 
+/// The effect of a volume that joins a stack: where it comes from, and who gains access to it.
 fn adoption(after: &Snapshot, old: &Volume, new: &Volume) -> DataEffect {
     let name = new.name();
-    let (kind, mut data) = match old.stack.as_str() {
-        "" => (DataEffectKind::Adopted, format!("volume {name}")),
-        stack => (DataEffectKind::Taken, format!("volume {name} from stack {stack}")),
+    let had_no_stack = old.stack.is_empty();
+    let (kind, mut data) = if had_no_stack {
+        (DataEffectKind::Adopted, format!("volume {name}"))
+    } else {
+        (DataEffectKind::Taken, format!("volume {name} from stack {}", old.stack))
     };
     let deployers = new_deployers(after, &old.stack, &new.stack);
     if !deployers.is_empty() {
         data = format!("{data} (gives access to {})", deployers.join(", "));
     }
-    let users = users_of(after, name, new.slot);
-    let user = users.into_iter().find(|it| it.spec.annotations.stack() == new.stack);
-    let service = user.map(|it| it.spec.annotations.name.clone()).unwrap_or_default();
+    let mounter = users_of(after, name, new.slot)
+        .into_iter()
+        .find(|service| service.spec.annotations.stack() == new.stack);
+    let service = mounter.map(|service| service.spec.annotations.name.clone()).unwrap_or_default();
     DataEffect { kind, service, data }
 }
 

@@ -65,20 +65,25 @@ impl<'v> DeployDraft<'v> {
         let mut release =
             Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?, now);
         release.declared = declarations::of_files(stack);
-        let bound = view.after(&release.objects.changes)?;
-        let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
-        let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+        let with_objects = view.after(&release.objects.changes)?;
+        let mut candidates = Vec::new();
+        for file in &stack.services {
+            candidates.push(Candidate::of(&release, &with_objects, file)?);
+        }
         let moves =
             Vec::from_iter(candidates.iter().map(|it| (&it.spec, it.file.move_to.as_str())));
         let folders = FolderPlan::of(view, &moves, options.node)?;
-        candidates
-            .iter_mut()
-            .filter(|it| folders.moved.contains(&it.spec.annotations.name))
-            .for_each(Candidate::replace_tasks);
-        candidates
-            .iter_mut()
-            .filter(|it| binds.sources.contains_key(&it.spec.annotations.name) && it.keeps_tasks())
-            .for_each(Candidate::replace_tasks);
+        for candidate in &mut candidates {
+            // `--move-without-data` sends the service to another node.
+            if folders.moved.contains(&candidate.spec.annotations.name) {
+                candidate.replace_tasks();
+            }
+            // A bind mount's source was replaced on the host, and nothing else restarts the tasks.
+            let has_replaced_bind = binds.sources.contains_key(&candidate.spec.annotations.name);
+            if has_replaced_bind && candidate.keeps_tasks() {
+                candidate.replace_tasks();
+            }
+        }
         restart_dependents(view, &mut candidates);
         await_migrations(view, &mut candidates);
         remove_undefined(&mut release, stack, options);
@@ -113,7 +118,8 @@ impl<'v> DeployDraft<'v> {
         self.release.all_changes()
     }
 
-    /// Checks the changes for conflicts, and adds the deployment.
+    /// Checks the changes for conflicts, and adds the deployment and the warnings. The plan is blocked while
+    /// the stack is being removed, or while it would disturb a migration or another rollout.
     pub(crate) fn finish(
         self,
         origin: DeploymentOrigin,
@@ -148,17 +154,14 @@ impl<'v> DeployDraft<'v> {
                 Err(migration) => plan.blocked_by = Some(migration.to_string()),
             }
         }
-        let unchanged = plan.objects.iter().filter(|it| it.action == DeployAction::Keep);
-        let unchanged = unchanged.filter_map(|it| view.service_by_name(&it.name));
-        plan.warnings
-            .extend(Notices::from_iter(unchanged.filter_map(|it| shortage(view, it))).lines());
+        plan.warnings.extend(shortages(view, &plan));
         plan.warnings.extend(left_off(view, stack, &plan));
         Ok(plan)
     }
 }
 
-/// Whether an update keeps the tasks of a service whose restart policy has given up, or repeats the spec of a
-/// failed job. `docker stack deploy` then waits forever unless the update starts it again.
+/// Whether an update to `spec` must start a service again that would otherwise stay down: a failed job, or a
+/// service whose restart policy has given up. Without that, `docker stack deploy` would wait forever.
 pub(crate) fn is_revival(
     view: &Snapshot,
     present: &Service,
@@ -192,16 +195,19 @@ pub(crate) fn is_revival(
     is_broken(view, present, now) && has_given_up(view, present, DeployAction::Keep, now)
 }
 
-/// Whether the restart policy has given up a failed task, or a stopped one that `action` leaves alone.
+/// Whether a slot stays empty because the restart policy allows no further task. `action` is what the deploy
+/// does with the service.
 fn has_given_up(
     view: &Snapshot,
     service: &Service,
     action: DeployAction,
     now: ClusterTime,
 ) -> bool {
+    // A task was stopped, as for a drain, and no update is going to fill its slot.
     if action != DeployAction::Update && has_stopped_slot(view, service, now) {
         return true;
     }
+    // A task has failed or was interrupted, and its slot has no attempt left.
     let rule = view.verdict_rule(service);
     let slots = ServiceSlots::of(view, service);
     slots.exhausted().any(|task| rule.is_failure(task) || task.was_interrupted())
@@ -209,6 +215,7 @@ fn has_given_up(
 
 /// Whether a service is down, crashes, or is outdated on a node that missed its update.
 fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
+    // Jobs and migrations are judged by whether they complete.
     if service.spec.mode.is_job() || service.is_awaited {
         return false;
     }
@@ -240,52 +247,67 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     false
 }
 
-/// The warning for a server that is short of tasks, and for which the deploy does not wait.
+/// A warning for each unchanged server that is short of tasks. The deploy doesn't wait for these.
+fn shortages(view: &Snapshot, plan: &DeployPlan) -> Vec<String> {
+    let unchanged = plan.objects.iter().filter(|object| object.action == DeployAction::Keep);
+    let services = unchanged.filter_map(|object| view.service_by_name(&object.name));
+    Notices::from_iter(services.filter_map(|service| shortage(view, service))).lines()
+}
+
+/// The warning for a server that has fewer healthy tasks than it should.
 fn shortage(view: &Snapshot, service: &Service) -> Option<Notice> {
     let slots = ServiceSlots::of(view, service);
-    let name = &service.spec.annotations.name;
     let ready = slots.ready();
     let desired = slots.desired;
-    let is_server = !service.spec.mode.is_job() && !service.is_awaited;
-    (is_server && !service.is_stopped() && ready < desired).then(|| {
-        Notice::about(name, |name| format!(
+    let runs_to_completion = service.spec.mode.is_job() || service.is_awaited;
+    if runs_to_completion || service.is_stopped() || ready >= desired {
+        return None;
+    }
+    Some(Notice::about(&service.spec.annotations.name, |name| {
+        format!(
             "service {name} has {ready} of {desired} healthy tasks; see `swarm service ps {name}`"
-        ))
-    })
+        )
+    }))
 }
 
 /// A warning for each service of the stack that has no task after the deploy, on purpose.
 fn left_off(view: &Snapshot, stack: &StackSpec, plan: &DeployPlan) -> Vec<String> {
-    let warning = |object: &PlannedObject| {
-        let name = &object.name;
-        let spec = object.spec.as_ref()?;
-        let Some(file) = stack.services.iter().find(|it| it.spec.annotations.name == *name) else {
-            return stays_stopped(view.service_by_name(name)?);
-        };
-        let sentence = |name: &str| {
-            if file.keeps_scale {
-                format!("service {name} stays at 0 replicas; run `swarm service scale {name}=1`")
-            } else {
-                format!("service {name} has 0 replicas, as the files say")
-            }
-        };
-        (spec.mode == ServiceMode::Replicated { replicas: 0 })
-            .then(|| Notice::about(name, sentence))
+    let warnings = plan.objects.iter().filter_map(|object| why_left_off(view, stack, object));
+    Notices::from_iter(warnings).lines()
+}
+
+/// The warning for a service that stays stopped or has 0 replicas; `None` for any other object.
+fn why_left_off(view: &Snapshot, stack: &StackSpec, object: &PlannedObject) -> Option<Notice> {
+    let name = &object.name;
+    let spec = object.spec.as_ref()?;
+    let Some(file) = stack.services.iter().find(|file| file.spec.annotations.name == *name) else {
+        // A deploy only starts the services of its request.
+        return stays_stopped(view.service_by_name(name)?);
     };
-    Notices::from_iter(plan.objects.iter().filter_map(warning)).lines()
+    if !matches!(spec.mode, ServiceMode::Replicated { replicas: 0 }) {
+        return None;
+    }
+    Some(Notice::about(name, |name| {
+        if file.keeps_scale {
+            format!("service {name} stays at 0 replicas; run `swarm service scale {name}=1`")
+        } else {
+            format!("service {name} has 0 replicas, as the files say")
+        }
+    }))
 }
 
 impl<'a> Candidate<'a> {
-    /// `bound` has the secrets and configs of the deployment.
+    /// Compares a service of the files with the stored one, and chooses the action. `with_objects` is the
+    /// state that already has the secrets and configs of the deployment.
     fn of(
         release: &Release<'a>,
-        bound: &Snapshot,
+        with_objects: &Snapshot,
         file: &'a StackServiceSpec,
     ) -> Result<Self, DeployError> {
         let mut spec = file.spec.clone();
         let name = &file.spec.annotations.name;
         release.objects.bind_networks(&mut spec);
-        bind_payloads(bound, &mut spec)?;
+        bind_payloads(with_objects, &mut spec)?;
         let Some(present) = release.view.service_by_name(name) else {
             return Ok(Self { file, spec, present: None, action: DeployAction::Create });
         };
@@ -305,6 +327,7 @@ impl<'a> Candidate<'a> {
         } else {
             DeployAction::Keep
         };
+        // An update has paused on an image that nobody had read, and this deploy brings its metadata.
         let learns_image = spec.image() == present.spec.image()
             && spec.image_metadata().is_some()
             && is_paused_unread(release.view, present);
@@ -325,14 +348,21 @@ impl<'a> Candidate<'a> {
         })
     }
 
-    /// A job would run again, so only its next run goes to the new node.
+    /// Forces new tasks for an existing service. A job is exempt, because it would run again.
     fn replace_tasks(&mut self) {
         if self.present.is_some() && !self.spec.mode.is_job() {
-            self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
-            self.action = DeployAction::Update;
+            self.force_update();
         }
     }
 
+    /// Makes the deploy update the service, even if its spec is otherwise the same.
+    fn force_update(&mut self) {
+        self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
+        self.action = DeployAction::Update;
+    }
+
+    /// Adds the service to the release: the changes that create, update or start it, and its entry in the
+    /// deployment.
     fn write(
         mut self,
         release: &mut Release<'_>,
@@ -343,8 +373,7 @@ impl<'a> Candidate<'a> {
         let view = release.view;
         let was_broken = self.await_if_broken(release, now);
         if self.present.is_some_and(|present| self.runs_again(view, present, options, now)) {
-            self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
-            self.action = DeployAction::Update;
+            self.force_update();
         }
         match self.present {
             Some(present) => release.changes.extend(self.update(view, present, now)),
@@ -353,14 +382,18 @@ impl<'a> Candidate<'a> {
                 release.changes.push(Change::CreateService(Box::new(service)));
             }
         }
-        let stopped = self.present.filter(|it| it.is_stopped());
-        release.changes.extend(stopped.map(|it| Change::SetRunState(it.id, RunState::Starting)));
+        if let Some(present) = self.present
+            && present.is_stopped()
+        {
+            release.changes.push(Change::SetRunState(present.id, RunState::Starting));
+        }
         let failure_action = match self.own_failure_action() {
             Some(action) => action,
             // The release hasn't broken the service, so its failure rolls nothing back.
             None if was_broken => FailureAction::Continue,
             None => options.failure_action,
         };
+        // Warn if a rollback may not be able to return to the image that runs now.
         if let Some(present) = self.present
             && failure_action == FailureAction::Rollback
             && present.kind != ServiceKind::OneShot
@@ -390,21 +423,22 @@ impl<'a> Candidate<'a> {
         (action != FailureAction::Rollback).then_some(action)
     }
 
-    /// A deploy succeeds only if the unchanged services are healthy too. Returns true if the service was broken
-    /// without this release, so that its failure rolls nothing back.
+    /// Makes the deploy wait for an unchanged service that is broken, because it succeeds only if those are
+    /// healthy too. Returns whether the service was broken without this release.
     fn await_if_broken(&mut self, release: &Release<'_>, now: ClusterTime) -> bool {
         let Some(present) = self.present else { return false };
-        match self.action {
-            DeployAction::Await => release
-                .unfinished(&present.spec.annotations.name, Some(present))
-                .is_some_and(|(it, _)| it.failure_action == FailureAction::Continue),
-            DeployAction::Keep if is_broken(release.view, present, now) => {
-                self.action = DeployAction::Await;
-                // A service that could not be rolled back still has the release that broke it.
-                release.retained(&self.spec).is_none()
-            }
-            _ => false,
+        // If this deploy continues an unfinished one, that one's `continue` still applies.
+        if self.action == DeployAction::Await {
+            let unfinished = release.unfinished(&present.spec.annotations.name, Some(present));
+            return unfinished
+                .is_some_and(|(entry, _)| entry.failure_action == FailureAction::Continue);
         }
+        if self.action == DeployAction::Keep && is_broken(release.view, present, now) {
+            self.action = DeployAction::Await;
+            // A service that could not be rolled back still has the release that broke it.
+            return release.retained(&self.spec).is_none();
+        }
+        false
     }
 
     /// Whether the deploy replaces tasks that have ended and would not be restarted.
@@ -439,17 +473,17 @@ impl<'a> Candidate<'a> {
         slots.exhausted().next().is_some()
     }
 
-    /// Writes the spec, and resumes a paused update.
+    /// The changes for an existing service: they write the spec, resume a paused update, and allow an image
+    /// that a node has refused.
     fn update(&self, view: &Snapshot, present: &Service, now: ClusterTime) -> Vec<Change> {
         // New credentials alone are no reason to run a job.
         let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
-        let mut changes = if self.action == DeployAction::Update || has_new_login {
-            vec![Change::UpdateService(present.id, Box::new(self.spec.clone()))]
-        } else {
-            Vec::new()
-        };
-        let paused = present.update_status().filter(|it| it.state.is_paused());
-        if let Some(paused) = paused
+        let mut changes = Vec::new();
+        if self.action == DeployAction::Update || has_new_login {
+            changes.push(Change::UpdateService(present.id, Box::new(self.spec.clone())));
+        }
+        // The spec starts no new update, so the paused one continues in the same direction.
+        if let Some(paused) = present.update_status().filter(|status| status.state.is_paused())
             && present.runs_alike(&present.spec, &self.spec)
         {
             let state = if paused.state.is_rollback() {
@@ -499,10 +533,10 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
     }
     // No registry answered, so the stored digest stays while the files name the same image.
     let is_same_image = spec.annotations.fields.file_image == present.annotations.fields.file_image;
-    let is_pinned =
-        present.image().strip_prefix(spec.image()).is_some_and(|it| it.starts_with('@'));
+    let present_adds_digest =
+        present.image().strip_prefix(spec.image()).is_some_and(|suffix| suffix.starts_with('@'));
     if is_same_image
-        && is_pinned
+        && present_adds_digest
         && !gains_host_access(present, spec)
         && let TaskRuntime::Container(container) = &mut spec.task.runtime
     {
@@ -525,14 +559,18 @@ fn differs(spec: &ServiceSpec, present: &ServiceSpec) -> bool {
 
 /// Applies `restart: true`. As in Compose, such a restart causes no further one.
 fn restart_dependents(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
-    let replaced = candidates.iter().filter(|it| {
-        it.present.is_some_and(|present| {
-            keeps_replicas(present, &it.spec) && !present.runs_alike(&present.spec, &it.spec)
-        })
-    });
-    let replaced = BTreeSet::from_iter(replaced.map(|it| it.spec.annotations.name.clone()));
+    let mut replaced = BTreeSet::new();
+    for candidate in candidates.iter() {
+        let Some(present) = candidate.present else { continue };
+        let spec = &candidate.spec;
+        if keeps_replicas(present, spec) && !present.runs_alike(&present.spec, spec) {
+            replaced.insert(spec.annotations.name.clone());
+        }
+    }
     for candidate in candidates {
-        if candidate.present.is_some_and(|it| restarts_with(view, it, &candidate.spec, &replaced)) {
+        if let Some(present) = candidate.present
+            && restarts_with(view, present, &candidate.spec, &replaced)
+        {
             candidate.replace_tasks();
         }
     }
@@ -541,33 +579,36 @@ fn restart_dependents(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
 /// Makes the deployment wait for each unchanged migration that a changing service needs, and that has not
 /// completed.
 fn await_migrations(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
-    loop {
-        let changing = candidates.iter().filter(|it| it.action != DeployAction::Keep);
-        let needed: BTreeSet<String> = changing
-            .flat_map(|it| &it.spec.depends_on)
-            .filter(|it| it.condition == DependencyCondition::Completed)
-            .map(|it| it.service.clone())
-            .collect();
-        let is_missing = |candidate: &&mut Candidate<'_>| {
-            let is_incomplete = |present| {
-                let slots = ServiceSlots::of(view, present);
-                slots.ready() < slots.desired
-            };
-            candidate.action == DeployAction::Keep
-                && needed.contains(&candidate.spec.annotations.name)
-                && candidate.present.is_some_and(is_incomplete)
-        };
-        let Some(migration) = candidates.iter_mut().find(is_missing) else { return };
-        migration.action = DeployAction::Await;
+    // A migration that is awaited may in turn need another one.
+    while let Some(position) = next_migration_to_await(view, candidates) {
+        candidates[position].action = DeployAction::Await;
     }
+}
+
+/// The position of the first unchanged, incomplete migration that a changing service depends on.
+fn next_migration_to_await(view: &Snapshot, candidates: &[Candidate<'_>]) -> Option<usize> {
+    let needed: BTreeSet<&str> = candidates
+        .iter()
+        .filter(|candidate| candidate.action != DeployAction::Keep)
+        .flat_map(|candidate| &candidate.spec.depends_on)
+        .filter(|dependency| dependency.condition == DependencyCondition::Completed)
+        .map(|dependency| dependency.service.as_str())
+        .collect();
+    let is_incomplete = |migration: &Service| {
+        let slots = ServiceSlots::of(view, migration);
+        slots.ready() < slots.desired
+    };
+    candidates.iter().position(|candidate| {
+        candidate.action == DeployAction::Keep
+            && needed.contains(candidate.spec.annotations.name.as_str())
+            && candidate.present.is_some_and(is_incomplete)
+    })
 }
 
 /// Prunes the services that the files do not define. Also takes over the removals of an unfinished
 /// deployment, so that a rollback creates these services again.
 fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &DeployOptions) {
-    let defined = stack.services.iter().map(|it| &it.spec.annotations.name);
-    let defined: BTreeSet<&str> =
-        defined.chain(&stack.inactive_services).map(String::as_str).collect();
+    let defined = declarations::of_files(stack);
     let present = services_of(release.view, release.stack);
     let mut removed: Vec<(&str, Option<&Service>)> = Vec::new();
     if options.prune {
@@ -575,34 +616,52 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
     }
     for entry in newest(release.view, release.stack).into_iter().flat_map(|it| &it.services) {
         let name = entry.name.as_str();
+        // The unfinished deployment has already removed this service.
         if !present.contains_key(name) && release.unfinished(name, None).is_some() {
             removed.push((name, None));
         }
     }
-    for (name, service) in removed.into_iter().filter(|(name, _)| !defined.contains(name)) {
-        release.changes.extend(service.map(|service| Change::RemoveService(service.id)));
-        let entry = DeployedService {
-            name: name.to_owned(),
-            action: DeployAction::Remove,
-            spec: None,
-            before: None,
-            keeps_scale: false,
-            failure_action: options.failure_action,
-            kind: ServiceKind::Undecided,
-            deployer: String::new(),
-            is_declared: false,
-        };
-        release.record(entry, service);
+    for (name, service) in removed {
+        if defined.contains(name) {
+            continue;
+        }
+        if let Some(service) = service {
+            release.changes.push(Change::RemoveService(service.id));
+        }
+        release.record(removal_entry(name, options.failure_action), service);
+    }
+}
+
+/// The deployment's entry for a service that it removes.
+fn removal_entry(name: &str, failure_action: FailureAction) -> DeployedService {
+    DeployedService {
+        name: name.to_owned(),
+        action: DeployAction::Remove,
+        spec: None,
+        before: None,
+        keeps_scale: false,
+        failure_action,
+        kind: ServiceKind::Undecided,
+        deployer: String::new(),
+        is_declared: false,
     }
 }
 
 /// Whether the plan supersedes a deployment, starts a job, or changes a migration.
 fn may_interrupt_migration(view: &Snapshot, stack: &str, plan: &DeployPlan) -> bool {
-    let is_migration = |name| view.service_by_name(name).is_some_and(|it| is_migration(view, it));
-    let mut services = plan.objects.iter().filter(|it| it.kind == "service");
-    newest(view, stack).is_some_and(|it| it.status.state.is_active())
-        || services.any(|it| {
-            let is_written = matches!(it.action, DeployAction::Update | DeployAction::Remove);
-            it.runs_job || is_written && is_migration(&it.name)
-        })
+    if newest(view, stack).is_some_and(|deployment| deployment.status.state.is_active()) {
+        return true;
+    }
+    for object in plan.objects.iter().filter(|object| object.kind == "service") {
+        if object.runs_job {
+            return true;
+        }
+        if matches!(object.action, DeployAction::Update | DeployAction::Remove)
+            && let Some(service) = view.service_by_name(&object.name)
+            && is_migration(view, service)
+        {
+            return true;
+        }
+    }
+    false
 }

@@ -51,14 +51,16 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, requests: &RequestSeries) -> O
         let Step { status, mut expect, mut changes, wake, examined, .. } = step;
         builder.examined += examined;
         wakes.push(wake);
-        if status != deployment.status {
-            let about = ObjectId::Deployment(deployment.id);
-            let what = Expected::Decided(deployment.meta.decided_version);
-            expect.push(Expect { object: about, what });
-            changes.push(Change::SetDeploymentStatus(deployment.id, Box::new(status)));
-            if builder.decide(Reason::Update, about, expect, changes).is_none() {
-                wakes.push(now);
-            }
+        if status == deployment.status {
+            continue;
+        }
+        let about = ObjectId::Deployment(deployment.id);
+        let what = Expected::Decided(deployment.meta.decided_version);
+        expect.push(Expect { object: about, what });
+        changes.push(Change::SetDeploymentStatus(deployment.id, Box::new(status)));
+        // The builder hasn't taken the changes, so the next round tries again at once.
+        if builder.decide(Reason::Update, about, expect, changes).is_none() {
+            wakes.push(now);
         }
     }
     wakes.into_iter().min()
@@ -105,10 +107,18 @@ impl<'v> Step<'v> {
         }
     }
 
+    /// Whether the managers are undoing this deployment. A manual rollback is a deployment of its own.
     fn rolls_back(&self) -> bool {
         self.deployment.status.state == DeploymentState::RollingBack
     }
 
+    /// Whether the services return to earlier specs, in an automatic or a manual rollback.
+    fn is_any_rollback(&self) -> bool {
+        self.rolls_back() || self.deployment.is_rollback
+    }
+
+    /// Updates the status of each service, and then decides whether the deployment continues, rolls back or
+    /// ends.
     fn advance(&mut self, ids: &mut IdSource, requests: &RequestSeries) {
         for (position, (entry, status)) in self.deployment.entries().enumerate() {
             if self.awaits(entry, status.state)
@@ -123,8 +133,9 @@ impl<'v> Step<'v> {
         if !self.is_blocked() {
             self.check_deadline();
         }
+        let must_interrupt = self.actions.iter().any(|action| *action != FailureAction::Continue);
         // A failure during a rollback doesn't interrupt the other services.
-        if !self.rolls_back() && self.actions.iter().any(|it| *it != FailureAction::Continue) {
+        if must_interrupt && !self.rolls_back() {
             self.apply_failure_action(ids);
         } else if self.is_blocked() {
             self.stop();
@@ -183,34 +194,39 @@ impl<'v> Step<'v> {
     /// Whether each pending service waits for one that has failed, so that nothing can make progress.
     fn is_blocked(&self) -> bool {
         // In a rollback, the services that have waited for a failed one begin anyway.
-        if self.rolls_back() || self.deployment.is_rollback {
+        if self.is_any_rollback() {
             return false;
         }
-        let entries = self.deployment.services.iter().zip(&self.status.services);
-        let failed = entries.filter(|(_, status)| status.state == RolloutState::Failed);
-        let failed = Vec::from_iter(failed.map(|(entry, _)| &entry.name));
-        if failed.is_empty() || self.pending.is_empty() {
+        let mut failed_names = Vec::new();
+        for (entry, status) in self.deployment.services.iter().zip(&self.status.services) {
+            if status.state == RolloutState::Failed {
+                failed_names.push(entry.name.as_str());
+            }
+        }
+        if failed_names.is_empty() || self.pending.is_empty() {
             return false;
         }
-        let is_failed = |service: &Service| failed.contains(&&service.spec.annotations.name);
+        let is_failed =
+            |service: &Service| failed_names.contains(&service.spec.annotations.name.as_str());
         self.pending.iter().all(|(_, service)| awaited_services(self.view, service).any(is_failed))
     }
 
-    /// Updates the status of one service. Returns the change by hand that has superseded the deployment.
+    /// Updates the status of one service. Returns a fault only if a user has superseded the deployment by
+    /// removing, stopping or changing the service.
     fn observe(&mut self, position: usize, entry: &'v DeployedService) -> Option<RolloutFault> {
         let service = service_of(self.view, self.deployment.stack(), &entry.name);
         let Some(service) = service.filter(|it| it.removal.is_none()) else {
             return Some(RolloutFault::ServiceRemoved);
         };
         // A release needs tasks to prove itself. The specs of a rollback have run before.
-        if service.is_stopped() && !self.rolls_back() && !self.deployment.is_rollback {
+        if service.is_stopped() && !self.is_any_rollback() {
             return Some(RolloutFault::ServiceStopped);
         }
-        let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
+        let target_spec = if self.rolls_back() { &entry.before } else { &entry.spec };
         let update = service.update_status();
         // A node has refused the earlier image, and the service has the newer one again.
         if self.rolls_back()
-            && spec.as_ref().is_some_and(|it| it.image() != service.spec.image())
+            && target_spec.as_ref().is_some_and(|spec| spec.image() != service.spec.image())
             && let Some(obstacle @ RolloutFault::DataChanged { .. }) =
                 update.and_then(|it| it.obstacle.clone())
         {
@@ -218,9 +234,9 @@ impl<'v> Step<'v> {
             self.status.failures.push(DeploymentFailure::new(&entry.name, obstacle));
             return None;
         }
-        let has_our_spec = service.meta.spec_version == self.deployment.meta.spec_version
-            || spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
-        if has_our_spec {
+        let has_target_spec = service.meta.spec_version == self.deployment.meta.spec_version
+            || target_spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
+        if has_target_spec {
             self.follow_rollout(position, entry, service);
             return None;
         }
@@ -237,12 +253,17 @@ impl<'v> Step<'v> {
         let health = self.health(service);
         let Some(mut status) = self.status.services.get(position).cloned() else { return };
         let drain = health.drain(self.now).or_else(|| self.pruned_drain(&health));
-        status.drained_at = drain.map_or(status.drained_at.min(self.now), |it| it.ends);
+        status.drained_at = match drain {
+            Some(drain) => drain.ends,
+            // If a drain has ended early, the progress deadline counts from now.
+            None => status.drained_at.min(self.now),
+        };
         // No rollback undoes the work of a job that has started.
         if !self.rolls_back() && entry.is_one_shot(Some(service)) {
             status.is_irreversible |= health.slots.any_fresh(Task::may_have_started);
         }
-        let crashes = if entry.before.is_some() && !self.rolls_back() {
+        let is_update = entry.before.is_some() && !self.rolls_back();
+        let crashes = if is_update {
             crashes::judge(self.view, service, &health, self.changing())
         } else {
             Crashes::Tolerated
@@ -263,9 +284,11 @@ impl<'v> Step<'v> {
         self.examined += 1 + usize::try_from(health.slots.serving()).unwrap_or_default();
         match verdict {
             Verdict::Healthy => {}
-            Verdict::Pending(until) => {
-                self.wake = until.map_or(self.wake, |until| until.min(self.wake));
-                self.watched_until = self.watched_until.max(until.unwrap_or_default());
+            Verdict::Pending(healthy_at) => {
+                if let Some(healthy_at) = healthy_at {
+                    self.wake = self.wake.min(healthy_at);
+                    self.watched_until = self.watched_until.max(healthy_at);
+                }
                 self.pending.push((position, service));
             }
             Verdict::Failed(fault) => {
@@ -292,7 +315,7 @@ impl<'v> Step<'v> {
         verdict
     }
 
-    /// Judges the requests of the services that have a limit. Returns whether a watch goes on.
+    /// Judges the requests of the services that have an error limit. Returns whether any is still watched.
     fn watch_requests(&mut self, series: &RequestSeries) -> bool {
         let view = self.view;
         let deployment = self.deployment;
@@ -301,7 +324,8 @@ impl<'v> Step<'v> {
         if self.rolls_back() || is_unchanged {
             return false;
         }
-        let mut phase = self.pending.is_empty().then_some(Phase::RolledOut);
+        // The phase is the same for all services, so it is computed at most once.
+        let mut known_phase = self.pending.is_empty().then_some(Phase::RolledOut);
         let mut is_watching = false;
         for (position, entry) in deployment.services.iter().enumerate() {
             let limit = entry.spec.as_ref().and_then(|it| it.annotations.fields.error_limit);
@@ -313,7 +337,7 @@ impl<'v> Step<'v> {
             if watch.has_ended || status.state == RolloutState::Failed {
                 continue;
             }
-            let phase = *phase.get_or_insert_with(|| Phase::of_rollout(view, deployment));
+            let phase = *known_phase.get_or_insert_with(|| Phase::of_rollout(view, deployment));
             let outcome = look.advance(watch, phase);
             is_watching |= !watch.has_ended;
             if watch.rolled_out_at.is_some() {
@@ -324,26 +348,37 @@ impl<'v> Step<'v> {
                 }
             }
             self.wake = self.wake.min(now.after(request_watch::INTERVAL));
-            match outcome.map_err(|why| RolloutFault::RequestsFailed { why: why.to_string() }) {
-                Ok(()) => {}
-                Err(fault) if entry.action == DeployAction::Keep => {
-                    let changed =
-                        deployment.services.iter().filter(|it| it.action != DeployAction::Keep);
-                    self.actions.extend(changed.map(|it| it.failure_action));
-                    self.report(&entry.name, fault);
-                }
-                Err(fault) => self.fail(position, fault),
+            if let Err(why) = outcome {
+                self.fail_for_requests(
+                    position,
+                    RolloutFault::RequestsFailed { why: why.to_string() },
+                );
             }
         }
         is_watching
     }
 
+    /// Records that a service has exceeded its error limit.
+    fn fail_for_requests(&mut self, position: usize, fault: RolloutFault) {
+        let deployment = self.deployment;
+        let entry = &deployment.services[position];
+        if entry.action != DeployAction::Keep {
+            self.fail(position, fault);
+            return;
+        }
+        // The service itself is unchanged, so the actions of the changed services apply.
+        let changed = deployment.services.iter().filter(|other| other.action != DeployAction::Keep);
+        self.actions.extend(changed.map(|other| other.failure_action));
+        self.report(&entry.name, fault);
+    }
+
     /// Whether the service is a migration that was cut off during this deployment, under any restart policy.
     fn is_half_migrated(&self, service: &Service, health: &Health<'_>) -> bool {
-        let since = self.deployment.meta.created_at;
-        !self.rolls_back()
-            && health.slots.any_fresh(|it| was_cut_off(it) && it.status.applied_at > since)
-            && service.is_awaited
+        if self.rolls_back() || !service.is_awaited {
+            return false;
+        }
+        let began_at = self.deployment.meta.created_at;
+        health.slots.any_fresh(|task| was_cut_off(task) && task.status.applied_at > began_at)
     }
 
     /// The services for which the deployment waits or has waited, without those that have failed.
@@ -359,21 +394,25 @@ impl<'v> Step<'v> {
     /// Judges a service by its failures since the deployment began, or since it began to roll back: an unchanged
     /// sidecar may have failed only because of the release.
     fn health(&self, service: &'v Service) -> Health<'v> {
-        let returning = self.deployment.entries().filter(|(_, status)| {
-            matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack)
-        });
-        let written = returning.filter_map(|(entry, _)| {
-            let service = service_of(self.view, self.deployment.stack(), &entry.name)?;
-            Some(service.revisions.last()?.created_at)
-        });
-        Health::of(self.view, service, written.fold(self.deployment.meta.created_at, Ord::max))
+        let mut since = self.deployment.meta.created_at;
+        for (entry, status) in self.deployment.entries() {
+            // The rollback has written the last revision of each service that it takes back.
+            if matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack)
+                && let Some(restored) = service_of(self.view, self.deployment.stack(), &entry.name)
+                && let Some(revision) = restored.revisions.last()
+            {
+                since = since.max(revision.created_at);
+            }
+        }
+        Health::of(self.view, service, since)
     }
 
+    /// Marks a service as failed. [`Self::advance`] applies its failure action afterwards.
     fn fail(&mut self, position: usize, fault: RolloutFault) {
         let entry = &self.deployment.services[position];
         self.status.services[position].state = RolloutState::Failed;
         self.actions.push(entry.failure_action);
-        if self.rolls_back() || self.deployment.is_rollback {
+        if self.is_any_rollback() {
             // The services that have waited for this one begin now.
             self.status.progressed_at = self.now;
         }
@@ -384,23 +423,25 @@ impl<'v> Step<'v> {
     fn report(&mut self, name: &str, fault: RolloutFault) {
         let service = service_of(self.view, self.deployment.stack(), name);
         let tasks = service.into_iter().flat_map(|it| self.view.tasks_of_service(&it.id));
-        let ended = tasks.filter(|task| task.ended_by_itself() || stays_interrupted(task));
-        let ended = ended.filter(|task| task.status.applied_at >= self.deployment.meta.created_at);
+        let ended = tasks
+            .filter(|task| task.ended_by_itself() || stays_interrupted(task))
+            .filter(|task| task.status.applied_at >= self.deployment.meta.created_at);
         // A task that has failed explains more than a later one that has completed.
         let task = ended
-            .max_by_key(|task| (task.status.state != TaskState::Complete, task.status.applied_at));
-        let task = task.map(|task| task.id);
+            .max_by_key(|task| (task.status.state != TaskState::Complete, task.status.applied_at))
+            .map(|task| task.id);
         let is_of_rollback = self.rolls_back();
         let failure =
             DeploymentFailure { task, is_of_rollback, ..DeploymentFailure::new(name, fault) };
         self.status.failures.push(failure);
     }
 
-    /// Ends the deployment where it is.
+    /// Fails the deployment where it is, and pauses the updates that still run.
     fn stop(&mut self) {
         self.status.state = DeploymentState::Failed;
         let cause = rollback::stack_failed(self.deployment);
-        for service in self.pending.iter().map(|(_, it)| it).chain(&self.crashed) {
+        let pending = self.pending.iter().map(|(_, service)| service);
+        for service in pending.chain(&self.crashed) {
             if let Some(change) = rollback::pause(service, &cause, None) {
                 self.expect.extend(decided_service(service));
                 self.changes.push(change);
@@ -408,6 +449,7 @@ impl<'v> Step<'v> {
         }
     }
 
+    /// Starts the automatic rollback. If that is refused, the deployment stops and records why.
     fn roll_back(&mut self, ids: &mut IdSource) {
         let mut status = self.status.clone();
         match rollback::after_failure(self.view, self.deployment, &mut status, ids, self.now) {
@@ -421,6 +463,7 @@ impl<'v> Step<'v> {
             Err(error) => {
                 self.stop();
                 let fault = RolloutFault::RollbackRefused { why: error.to_string() };
+                // The failure concerns the whole stack, so it names no service.
                 self.status.failures.push(DeploymentFailure::new("", fault));
             }
         }

@@ -47,20 +47,33 @@ pub(crate) fn check(
     Ok(warnings)
 }
 
+/// The first `external` volume that the spec mounts, and that neither the managers nor a node know.
 fn first_missing(view: &Snapshot, spec: &ServiceSpec, external: &[String]) -> Option<String> {
+    // A new service has no id yet.
     let id = view.service_by_name(&spec.annotations.name).map_or(ServiceId::MIN, |it| it.id);
     let mounter = Mounter::of_spec(id, spec);
-    let mounts = mounter.volume_mounts().filter(|it| external.contains(&it.source));
-    let targets = BTreeSet::from_iter(mounts.map(|it| &it.target));
-    if targets.is_empty() {
+    let external_mounts = mounter.volume_mounts().filter(|mount| external.contains(&mount.source));
+    let external_targets = BTreeSet::from_iter(external_mounts.map(|mount| &mount.target));
+    if external_targets.is_empty() {
         return None;
     }
-    let slots =
-        concurrency(spec).map_or_else(|| vec![0], |it| slot_numbers(view, id, spec, it.max(1)));
-    let volumes = slots.into_iter().flat_map(|slot| mounter.of_spec_in(slot));
-    volumes.filter(|it| targets.contains(&it.target)).map(|it| it.name).find(|name| {
+    let slots = match concurrency(spec) {
+        // A service with 0 replicas is checked as if it had one.
+        Some(count) => slot_numbers(view, id, spec, count.max(1)),
+        // The tasks of a global service all have slot 0.
+        None => vec![0],
+    };
+    let is_missing = |name: &str| {
         view.volume_by_name(name).is_none() && view.nodes_reporting(name).next().is_none()
-    })
+    };
+    for slot in slots {
+        for volume in mounter.of_spec_in(slot) {
+            if external_targets.contains(&volume.target) && is_missing(&volume.name) {
+                return Some(volume.name);
+            }
+        }
+    }
+    None
 }
 
 /// The existing volume that the user probably means. A deployer only learns the names of its own stack.
@@ -71,12 +84,11 @@ fn suggestion(view: &Snapshot, wanted: &str, stack: &str, caller: &Caller) -> Op
         let reported = view.nodes().flat_map(|node| &node.volumes);
         names.extend(reported.map(|it| it.name.as_str()));
     }
+    if let Some(similar) = nearest_name(wanted, names.iter()) {
+        return Some(similar);
+    }
     // Compose puts the project's name before a volume that isn't external, and users forget that prefix.
-    let prefixed = || {
-        let is_prefixed =
-            |name: &str| name.strip_suffix(wanted).is_some_and(|prefix| prefix.ends_with('_'));
-        let candidates = names.iter().filter(|it| is_prefixed(it));
-        candidates.min_by_key(|it| !has_stack_prefix(it, stack)).map(|it| (*it).to_owned())
-    };
-    nearest_name(wanted, names.iter()).or_else(prefixed)
+    names.retain(|name| name.strip_suffix(wanted).is_some_and(|prefix| prefix.ends_with('_')));
+    let in_own_stack = names.iter().find(|name| has_stack_prefix(name, stack));
+    in_own_stack.or(names.first()).map(|name| (*name).to_owned())
 }

@@ -28,11 +28,12 @@ pub(super) struct FolderPlan {
     /// The services whose tasks must go to another node.
     pub(super) moved: BTreeSet<String>,
     /// The services that a move applies to, including those already on the target node.
-    ordered: BTreeSet<String>,
+    move_members: BTreeSet<String>,
 }
 
 impl FolderPlan {
-    /// `services` has each spec with the target of its move, which may be empty.
+    /// Plans the requested moves, and then ties the other services to `here`, the node where `swarm up` runs.
+    /// `services` has each spec with the target of its move, which is empty if it doesn't move.
     pub(super) fn of(
         view: &Snapshot,
         services: &[(&ServiceSpec, &str)],
@@ -41,15 +42,16 @@ impl FolderPlan {
         let conflict = |name: &str, reason: FolderRefusal| {
             DeployError::conflict(format!("service {name}"), reason)
         };
-        let users: Vec<_> = services.iter().filter_map(|it| FolderUse::of_spec(it.0)).collect();
+        let users: Vec<_> =
+            services.iter().filter_map(|(spec, _)| FolderUse::of_spec(spec)).collect();
         let mut plan = Self::default();
-        for (spec, target) in services.iter().filter(|it| !it.1.is_empty()) {
+        for (spec, target) in services.iter().filter(|(_, target)| !target.is_empty()) {
             let name = spec.annotations.name.as_str();
             plan.move_to(view, &users, name, target).map_err(|why| conflict(name, why))?;
         }
         let Some(here) = here.and_then(|id| view.node(&id)) else { return Ok(plan) };
         for user in &users {
-            if !plan.ordered.contains(user.service) {
+            if !plan.move_members.contains(user.service) {
                 check_paths(view, &users, user, here).map_err(|why| conflict(user.service, why))?;
                 plan.start_at(view, &users, user, here);
             }
@@ -57,6 +59,8 @@ impl FolderPlan {
         Ok(plan)
     }
 
+    /// Ties a service to `here`, unless something else decides where it runs. Warns if an earlier tie keeps it
+    /// on another node.
     fn start_at(
         &mut self,
         view: &Snapshot,
@@ -64,6 +68,7 @@ impl FolderPlan {
         user: &FolderUse<'_>,
         here: &Node,
     ) {
+        // The service's own constraints choose its node.
         if user.is_placed {
             return;
         }
@@ -96,40 +101,31 @@ impl FolderPlan {
         name: &str,
         target: &str,
     ) -> Result<(), FolderRefusal> {
-        let user = users.iter().find(|it| it.service == name);
-        let user = user.ok_or(FolderRefusal::NotTied)?;
-        let is_named = |it: &Node| {
-            it.id.as_str() == target
-                || it.description.hostname == target && !it.status.hostname_taken
+        let user = users.iter().find(|user| user.service == name).ok_or(FolderRefusal::NotTied)?;
+        let destination = destination(view, target)?;
+        let source_host = Home::of(view, user).map(|home| home.host);
+        let moves_along = |other: &FolderUse<'_>| match Home::of(view, other) {
+            Some(home) => Some(home.host) == source_host,
+            // A service without a tie follows, unless its constraints choose its node.
+            None => !other.is_placed,
         };
-        let node = view.nodes().find(|it| is_named(it));
-        if node.is_none() && target != ANY_NODE {
-            return Err(FolderRefusal::UnknownNode { target: target.to_owned() });
-        }
-        let source = Home::of(view, user).map(|it| it.host);
-        let is_beside = |it: &FolderUse<'_>| {
-            Home::of(view, it).map_or(!it.is_placed, |home| Some(home.host) == source)
-        };
-        let members = group(users, user, is_beside);
+        let members = group(users, user, moves_along);
         // Ties of removed services and of other profiles would otherwise lead back to the old node.
         for tie in view.folder_ties(user.stack) {
-            let host = view.tied_node(tie).map_or(tie.hostname.as_str(), hostname);
-            if source.as_deref() == Some(host)
-                && members.iter().any(|it| it.shared(&tie.folders).is_some())
+            let tied_host = view.tied_node(tie).map_or(tie.hostname.as_str(), hostname);
+            if source_host.as_deref() == Some(tied_host)
+                && members.iter().any(|member| member.shared(&tie.folders).is_some())
             {
-                self.write(match node {
-                    Some(to) => FolderTie {
-                        node: to.id,
-                        hostname: to.description.hostname.clone(),
-                        ..tie.clone()
-                    },
-                    None => FolderTie { folders: Vec::new(), ..tie.clone() },
-                });
+                self.write(moved_tie(tie, destination));
             }
         }
-        members.into_iter().try_for_each(|it| self.move_member(view, it, node.map(AsRef::as_ref)))
+        for member in members {
+            self.move_member(view, member, destination)?;
+        }
+        Ok(())
     }
 
+    /// Ties one service to `node`, or lets it run on any node for `None`. Warns if it leaves its current node.
     fn move_member(
         &mut self,
         view: &Snapshot,
@@ -153,22 +149,25 @@ impl FolderPlan {
             }
             None => {}
         }
-        self.ordered.insert(name.to_owned());
-        if let Some(home) =
-            Home::of(view, user).filter(|home| node.is_none_or(|it| !home.is(it.id)))
-        {
-            let tie = view.folder_ties(user.stack).iter().find(|it| it.service == name);
-            let folders = tie.map_or(&user.folders, |it| &it.folders);
-            let paths = folders.iter().filter(|it| !it.is_device).map(|it| it.path.as_str());
-            let effect = match Vec::from_iter(paths).join(", ").as_str() {
-                "" => "it uses the devices of that node".to_owned(),
-                paths => format!("its data in {paths} stays behind on {}", home.host),
-            };
-            self.warnings.push(Notice::about(name, |name| {
-                format!("service {name} moves to {target}: {effect}")
-            }));
-            self.moved.insert(name.to_owned());
+        self.move_members.insert(name.to_owned());
+        let Some(home) = Home::of(view, user) else { return Ok(()) };
+        // The service is on the target node already.
+        if node.is_some_and(|node| home.is(node.id)) {
+            return Ok(());
         }
+        let own_tie = view.folder_ties(user.stack).iter().find(|tie| tie.service == name);
+        let folders = own_tie.map_or(&user.folders, |tie| &tie.folders);
+        let data_folders = folders.iter().filter(|folder| !folder.is_device);
+        let paths = Vec::from_iter(data_folders.map(|folder| folder.path.as_str())).join(", ");
+        let effect = if paths.is_empty() {
+            "it uses the devices of that node".to_owned()
+        } else {
+            format!("its data in {paths} stays behind on {}", home.host)
+        };
+        self.warnings.push(Notice::about(name, |name| {
+            format!("service {name} moves to {target}: {effect}")
+        }));
+        self.moved.insert(name.to_owned());
         Ok(())
     }
 
@@ -177,13 +176,37 @@ impl FolderPlan {
     }
 }
 
+/// The node that a move names by its id or hostname; `None` for [`ANY_NODE`].
+fn destination<'v>(view: &'v Snapshot, target: &str) -> Result<Option<&'v Node>, FolderRefusal> {
+    for node in view.nodes() {
+        let owns_hostname = node.description.hostname == target && !node.status.hostname_taken;
+        if node.id.as_str() == target || owns_hostname {
+            return Ok(Some(node.as_ref()));
+        }
+    }
+    if target == ANY_NODE {
+        return Ok(None);
+    }
+    Err(FolderRefusal::UnknownNode { target: target.to_owned() })
+}
+
+/// The tie after a move to `destination`. A move to any node removes the tie, by leaving it no folder.
+fn moved_tie(tie: &FolderTie, destination: Option<&Node>) -> FolderTie {
+    match destination {
+        Some(node) => {
+            FolderTie { node: node.id, hostname: node.description.hostname.clone(), ..tie.clone() }
+        }
+        None => FolderTie { folders: Vec::new(), ..tie.clone() },
+    }
+}
+
 /// A warning if a rollback returns to a folder that the service had before it moved to its node.
 pub(super) fn rollback_warning(view: &Snapshot, spec: &ServiceSpec) -> Option<String> {
     let user = FolderUse::of_spec(spec)?;
     let mut ties = view.folder_ties(user.stack).iter();
-    let tie = ties.find(|it| it.service == user.service && user.is_held_by(it))?;
-    let mut written = user.folders.iter().filter(|it| it.is_writable);
-    let folder = written.find(|own| tie.folders.iter().all(|it| !it.overlaps(own)))?;
+    let tie = ties.find(|tie| tie.service == user.service && user.is_held_by(tie))?;
+    let is_tied = |folder: &HostFolder| tie.folders.iter().any(|tied| tied.overlaps(folder));
+    let folder = user.folders.iter().find(|folder| folder.is_writable && !is_tied(folder))?;
     Some(format!(
         "service {} stays on {}, where {} may be empty: a rollback brings no data from another node",
         user.service, tie.hostname, folder.path
@@ -200,8 +223,9 @@ fn group<'u, 's>(
     let mut visited = 0;
     while let Some(member) = members.get(visited).copied() {
         visited += 1;
-        for user in users.iter().filter(|it| it.shared(&member.folders).is_some()) {
-            if members.iter().all(|it| it.service != user.service) && is_candidate(user) {
+        for user in users.iter().filter(|user| user.shared(&member.folders).is_some()) {
+            let is_member = members.iter().any(|known| known.service == user.service);
+            if !is_member && is_candidate(user) {
                 members.push(user);
             }
         }
@@ -217,32 +241,33 @@ fn check_paths(
     here: &Node,
 ) -> Result<(), FolderRefusal> {
     let ties = view.folder_ties(user.stack);
-    let is_new = |folder: &&HostFolder| {
-        ties.iter().flat_map(|tie| &tie.folders).all(|tied| !tied.overlaps(folder))
+    let is_tied = |folder: &HostFolder| {
+        ties.iter().flat_map(|tie| &tie.folders).any(|tied| tied.overlaps(folder))
     };
     for tie in ties {
         if view.tied_node(tie).is_some_and(|node| node.id == here.id) {
             continue;
         }
-        let is_own = tie.service == user.service && user.is_held_by(tie);
+        let is_own_tie = tie.service == user.service && user.is_held_by(tie);
         // The tie of a service that the files lack still counts: this service may be its new name.
-        if !is_own && users.iter().any(|other| other.service == tie.service) {
+        let may_be_renamed = users.iter().all(|other| other.service != tie.service);
+        if !(is_own_tie || may_be_renamed) {
             continue;
         }
-        for new in user.folders.iter().filter(|it| !it.is_device).filter(is_new) {
-            let is_same = |old: &&HostFolder| {
+        for new in user.folders.iter().filter(|folder| !folder.is_device && !is_tied(folder)) {
+            let is_old_path = |old: &&HostFolder| {
                 if old.target != new.target {
                     return false;
                 }
                 // Only this tie keeps the service on the other node.
-                if is_own && !user.is_placed {
+                if is_own_tie && !user.is_placed {
                     return true;
                 }
                 // The same data folder, in a project folder with another path.
                 old.is_writable
                     && Path::new(&old.path).file_name() == Path::new(&new.path).file_name()
             };
-            let Some(old) = tie.folders.iter().find(is_same) else { continue };
+            let Some(old) = tie.folders.iter().find(is_old_path) else { continue };
             return Err(FolderRefusal::PathChanged {
                 mount: old.to_string(),
                 host: tie.hostname.to_owned(),

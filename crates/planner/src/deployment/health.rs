@@ -76,19 +76,23 @@ impl<'v> Health<'v> {
     /// Judges the change of this service alone that wrote the revision `number`. The present run of a job must
     /// complete, also if the job has a schedule.
     pub(super) fn of_revision(view: &'v Snapshot, service: &'v Service, number: u64) -> Self {
-        let first_later = service.revisions.partition_point(|it| it.number < number);
-        let (earlier, later) = service.revisions.split_at(first_later);
-        let own = later.first();
-        let written_at = own.map_or(view.at(), |it| it.created_at);
+        let own_position = service.revisions.partition_point(|revision| revision.number < number);
+        let (earlier, since_change) = service.revisions.split_at(own_position);
+        let own = since_change.first();
+        // If this state has no such revision, the change counts as just written.
+        let written_at = own.map_or(view.at(), |revision| revision.created_at);
         // A start after the change is the service's next try.
         let mut health = Self::of(view, service, written_at.max(service.started_at));
-        health.has_earlier_update = later.iter().all(|it| it.update.is_none())
-            || service.started_at > written_at && !service.is_updating();
+        let began_no_update = since_change.iter().all(|revision| revision.update.is_none());
+        let was_started_after_update = service.started_at > written_at && !service.is_updating();
+        health.has_earlier_update = began_no_update || was_started_after_update;
         health.stays_paused = health.has_earlier_update && service.is_paused();
-        // Scaling to the current number leaves the spec as it is.
-        health.needs_all_slots = own
-            .zip(earlier.last())
-            .is_some_and(|(own, before)| own.scales || own.spec == before.spec);
+        if let Some(own) = own
+            && let Some(previous) = earlier.last()
+        {
+            // Scaling to the current number leaves the spec as it is.
+            health.needs_all_slots = own.scales || own.spec == previous.spec;
+        }
         health.slots.rule.must_complete |= service.spec.mode.is_job();
         health
     }
@@ -98,6 +102,7 @@ impl<'v> Health<'v> {
         self.slots.failures(slot).iter().filter(|it| it.ended_at > self.since).count()
     }
 
+    /// Whether the service is healthy, has failed, or needs more time. The first rule that applies decides.
     pub(super) fn verdict(&self, crashes: &Crashes<'_>, now: ClusterTime) -> Verdict {
         let must_complete = self.slots.rule.must_complete;
         if self.service.is_stopped() {
@@ -110,10 +115,11 @@ impl<'v> Health<'v> {
         if let Some(fault) = cut_short(self.service) {
             return Verdict::Failed(fault);
         }
+        // The service keeps an image that it won't start until a user asks for it.
         if let Some(why) = awaited_order(self.view, self.service).map(|it| it.message()) {
             return Verdict::Failed(RolloutFault::ImageAwaitsRequest { why });
         }
-        let stable_at = self.stable_at_all();
+        let stable_at = self.all_stable_at();
         // The work is done, whatever has failed on the way.
         if must_complete && stable_at.is_some() {
             return Verdict::Healthy;
@@ -152,51 +158,92 @@ impl<'v> Health<'v> {
         Verdict::Healthy
     }
 
-    /// The status of the update if it has paused, or has left tasks without a node since the change.
+    /// The status of the service's update, if that makes the change fail.
     pub(super) fn failed_update(&self) -> Option<&'v UpdateStatus> {
         let update = self.service.update_status()?;
         if self.has_earlier_update {
-            let broken = self.slots.all.iter().filter(|slot| self.is_broken(slot)).count();
-            // A scale-down may be about to remove the broken slots.
-            let is_short = ((self.slots.all.len() - broken) as u64) < self.slots.desired;
-            return (self.needs_all_slots && broken > 0 && is_short).then_some(update);
+            return self.has_too_few_intact_slots().then_some(update);
         }
-        let has_unplaced = update.has_unplaced_tasks() && update.completed_at >= Some(self.since);
-        let is_failed = update.state.is_paused() || has_unplaced && self.stable_at_all().is_none();
-        is_failed.then_some(update)
+        if update.state.is_paused() {
+            return Some(update);
+        }
+        // The update has completed although some tasks had no node, and the slots still aren't all ready.
+        let left_unplaced = update.has_unplaced_tasks() && update.completed_at >= Some(self.since);
+        if left_unplaced && self.all_stable_at().is_none() {
+            return Some(update);
+        }
+        None
+    }
+
+    /// Whether the change asks for more tasks than the slots that an earlier update hasn't broken can run.
+    fn has_too_few_intact_slots(&self) -> bool {
+        let broken = self.slots.all.iter().filter(|slot| self.is_broken(slot)).count();
+        if !self.needs_all_slots || broken == 0 {
+            return false;
+        }
+        // A scale-down may be about to remove the broken slots.
+        let intact = (self.slots.all.len() - broken) as u64;
+        intact < self.slots.desired
     }
 
     /// Why an update has failed: the last failed task if that has paused it, or else what it has recorded.
     fn fault_of(&self, update: &UpdateStatus) -> RolloutFault {
         if update.state.is_paused() {
-            let last = self.slots.failed_tasks().max_by_key(|task| task.status.applied_at);
-            if let Some(task) = last.filter(|task| task.status.applied_at >= self.since) {
+            let last_failed = self.slots.failed_tasks().max_by_key(|task| task.status.applied_at);
+            if let Some(task) = last_failed
+                && task.status.applied_at >= self.since
+            {
                 return self.describe(task);
             }
+            // No task has failed since the change, so report why the update was paused.
             if let Some(cause) = &update.cause {
                 return cause.clone();
             }
         }
-        update.obstacle.clone().unwrap_or(RolloutFault::TasksFailed { count: 1, cause: None })
+        // The update has left tasks without a node, or has recorded why it can't roll back.
+        if let Some(obstacle) = &update.obstacle {
+            return obstacle.clone();
+        }
+        // The update is paused and has recorded no reason, so report a failed task without details.
+        RolloutFault::TasksFailed { count: 1, cause: None }
     }
 
     /// The last task of a slot that has no attempt left, or has failed too often.
     fn hopeless_task(&self, crashes: &Crashes<'_>) -> Option<&'v Task> {
         let slots = &self.slots;
-        let is_failure = |task: &&Task| slots.rule.is_failure(task);
-        let exhausted = slots.exhausted().filter(|task| is_failure(task) || task.was_interrupted());
-        let is_excused = matches!(crashes, Crashes::Excused);
-        let looping = slots.all.iter().filter(|slot| {
-            !is_excused && !slots.is_ready(slot) && self.failures_in(slot) >= MAX_FAILURES
-        });
-        let looping = looping.filter_map(|slot| slots.fresh(slot).into_iter().rfind(is_failure));
         // A running update judges its failed tasks itself. However, it would repeat a migration forever.
-        let is_left_to_update = self.service.is_updating() && !slots.rule.must_complete;
-        exhausted.chain(looping).find(|task| !is_left_to_update || !task.has_failed())
+        let update_judges = self.service.is_updating() && !slots.rule.must_complete;
+        let is_left_to_update = |task: &Task| update_judges && task.has_failed();
+        // The restart policy has given up.
+        for task in slots.exhausted() {
+            let ended_badly = slots.rule.is_failure(task) || task.was_interrupted();
+            if ended_badly && !is_left_to_update(task) {
+                return Some(task);
+            }
+        }
+        // A dependency that was still starting may have caused the failures.
+        if matches!(crashes, Crashes::Excused) {
+            return None;
+        }
+        // The restart policy keeps trying, and the tasks keep failing.
+        for slot in &slots.all {
+            if slots.is_ready(slot) || self.failures_in(slot) < MAX_FAILURES {
+                continue;
+            }
+            let last_failed =
+                slots.fresh(slot).into_iter().rfind(|task| slots.rule.is_failure(task));
+            if let Some(task) = last_failed
+                && !is_left_to_update(task)
+            {
+                return Some(task);
+            }
+        }
+        None
     }
 
+    /// The fault for a slot whose `last` task has failed, with the slot's number of failures since the change.
     fn describe(&self, last: &Task) -> RolloutFault {
-        let slot = self.slots.all.iter().find(|it| (it.number, it.node) == last.slot_key());
+        let slot = self.slots.all.iter().find(|slot| (slot.number, slot.node) == last.slot_key());
         failed(self.service, last, slot.map_or(0, |slot| self.failures_in(slot)))
     }
 
@@ -225,14 +272,8 @@ impl<'v> Health<'v> {
         if self.slots.is_unplaced {
             return Some(Fault::note(no_suitable_node(self.service)));
         }
-        if self.stable_at_all().is_some() {
-            let leaving = Drain::last(self.view, self.tasks().filter(|task| task.may_run()));
-            return Some(Fault::note(match leaving {
-                Some(drain) if drain.ends > now => drain.to_string(),
-                Some(drain) => drain.overdue(),
-                None if self.has_leaving_task() => "old tasks stop".to_owned(),
-                None => "checking that it stays up".to_owned(),
-            }));
+        if self.all_stable_at().is_some() {
+            return Some(Fault::note(self.last_step(now)));
         }
         if let Some(unmet) = unmet_dependency(self.view, self.service) {
             return Some(unmet.fault.to_fault());
@@ -240,15 +281,37 @@ impl<'v> Health<'v> {
         if let Some(over) = blocked_update(self.view, self.service, now) {
             return Some(Fault::note(over.status()));
         }
-        let must_complete = self.slots.rule.must_complete;
-        let lost = self.tasks().find(|it| must_complete && it.wanted() && self.view.is_lost(it));
-        if let Some(node) = lost.and_then(|task| self.view.node(&task.node?)) {
-            let host = &node.description.hostname;
+        if let Some(host) = self.lost_job_host() {
             return Some(Fault::note(format!("node {host} is down, and may still run it")));
         }
-        let mut slots = self.slots.all.iter();
-        let why = slots.find_map(|slot| self.slots.rollout_gap(slot, now)?.obstacle.fault());
-        why.or_else(|| Some(Fault::note(self.drain(now)?.to_string())))
+        for slot in &self.slots.all {
+            if let Some(fault) =
+                self.slots.rollout_gap(slot, now).and_then(|gap| gap.obstacle.fault())
+            {
+                return Some(fault);
+            }
+        }
+        self.drain(now).map(|drain| Fault::note(drain.to_string()))
+    }
+
+    /// What a service still waits for when all its slots are ready.
+    fn last_step(&self, now: ClusterTime) -> String {
+        match Drain::last(self.view, self.tasks().filter(|task| task.may_run())) {
+            Some(drain) if drain.ends > now => drain.to_string(),
+            Some(drain) => drain.overdue(),
+            None if self.has_leaving_task() => "old tasks stop".to_owned(),
+            None => "checking that it stays up".to_owned(),
+        }
+    }
+
+    /// The hostname of a node that is down, and has a task that must complete.
+    fn lost_job_host(&self) -> Option<&'v str> {
+        if !self.slots.rule.must_complete {
+            return None;
+        }
+        let task = self.tasks().find(|task| task.wanted() && self.view.is_lost(task))?;
+        let node = self.view.node(&task.node?)?;
+        Some(node.description.hostname.as_str())
     }
 
     /// The task of the service, or of a sidecar's primary, that uses its grace period now and may take the
@@ -261,17 +324,18 @@ impl<'v> Health<'v> {
         };
         let view = self.view;
         let primaries = sidecars::chain(view, &self.service.spec).into_iter();
-        let theirs = primaries.flat_map(|it| view.tasks_of_service(&it.id).map(AsRef::as_ref));
-        Drain::current(view, self.tasks().chain(theirs).filter(|task| !follows_crash(task)), now)
+        let primary_tasks =
+            primaries.flat_map(|primary| view.tasks_of_service(&primary.id).map(AsRef::as_ref));
+        let tasks = self.tasks().chain(primary_tasks);
+        Drain::current(view, tasks.filter(|task| !follows_crash(task)), now)
     }
 
-    /// The warning of a task that was created since the change, with its node, that no task is ready,
-    /// and that the release lacks its restore point. Empty without any of these.
+    /// The warnings about a rollout, in one line: those of a new task, that no task is ready, and that the
+    /// release lacks its restore point. Empty if there are none.
     pub(super) fn warning(&self) -> String {
         let mut warnings = Vec::from_iter(self.task_warning());
-        let mut running =
-            self.tasks().filter(|it| it.status.state == TaskState::Running).peekable();
-        if running.peek().is_some() && running.all(|it| it.fails_readiness()) {
+        let running = || self.tasks().filter(|task| task.status.state == TaskState::Running);
+        if running().next().is_some() && running().all(|task| task.fails_readiness()) {
             let name = &self.service.spec.annotations.name;
             warnings.push(format!(
                 "no task passes its readiness check yet, so connections are refused; see `swarm service ps {name}`"
@@ -293,41 +357,55 @@ impl<'v> Health<'v> {
     }
 
     /// When all slots are stable; `None` while one is not ready.
-    pub(super) fn stable_at_all(&self) -> Option<ClusterTime> {
+    pub(super) fn all_stable_at(&self) -> Option<ClusterTime> {
         let watch = self.watch();
-        let mut count = 0;
-        let mut last = ClusterTime::default();
+        let mut ready_slots = 0;
+        let mut latest = ClusterTime::default();
         for slot in &self.slots.all {
+            // The update has yet to replace a task here.
             if !self.stays_paused && !self.slots.outdated(slot).is_empty() {
                 return None;
             }
-            match self.stable_at(slot, watch) {
-                Some(at) => {
-                    count += 1;
-                    last = last.max(at);
-                }
-                None if slot.wanted().any(|task| !self.view.is_lost(task)) => return None,
-                None => {}
+            if let Some(stable_at) = self.stable_at(slot, watch) {
+                ready_slots += 1;
+                latest = latest.max(stable_at);
+            } else if slot.wanted().any(|task| !self.view.is_lost(task)) {
+                // The slot waits for its task. One that is empty, or on a node that is down, isn't counted.
+                return None;
             }
         }
-        let is_placed = !self.slots.is_unplaced || self.stays_paused;
-        (count == self.slots.desired && is_placed).then_some(last)
+        // No node suits a global service. Its 0 of 0 ready slots prove nothing.
+        if self.slots.is_unplaced && !self.stays_paused {
+            return None;
+        }
+        (ready_slots == self.slots.desired).then_some(latest)
     }
 
-    /// When the slot's task has run for `watch`; `None` if the slot is not ready.
+    /// When the slot's task has run for `watch`; `None` if the slot is not ready. A slot with nothing to watch
+    /// is stable from the beginning.
     fn stable_at(&self, slot: &Slot<'v>, watch: Duration) -> Option<ClusterTime> {
         if self.slots.is_completed(slot) {
             return Some(ClusterTime::default());
         }
-        let stable_at = self.running_task(slot).map(|task| task.ran_at.after(watch));
-        stable_at.or_else(|| self.is_broken(slot).then(ClusterTime::default))
+        if let Some(task) = self.running_task(slot) {
+            return Some(task.ran_at.after(watch));
+        }
+        // The change doesn't wait for a slot that an earlier update has broken.
+        if self.is_broken(slot) {
+            return Some(ClusterTime::default());
+        }
+        None
     }
 
     /// The slot's ready task, or the outdated one that a paused update has spared.
     fn running_task(&self, slot: &Slot<'v>) -> Option<&'v Task> {
-        let is_spared = self.stays_paused && !self.slots.rule.must_complete;
-        let spared = || slot.wanted().find(|task| is_spared && serves(self.view, task));
-        self.slots.ready_task(slot).or_else(spared)
+        if let Some(task) = self.slots.ready_task(slot) {
+            return Some(task);
+        }
+        if self.stays_paused && !self.slots.rule.must_complete {
+            return slot.wanted().find(|task| serves(self.view, task));
+        }
+        None
     }
 
     /// Whether an earlier update that stays paused has left the slot without a running task.
@@ -346,6 +424,7 @@ impl<'v> Health<'v> {
             }
             self.view.node(&task.node?).filter(|node| node.status.state == NodeState::Ready)
         };
+        // A task was told to stop, and hasn't yet.
         if self.tasks().any(|task| !task.wanted() && reporting_node(task).is_some()) {
             return true;
         }
@@ -355,6 +434,7 @@ impl<'v> Health<'v> {
         if renamed.any(|task| task.wanted()) && !self.slots.awaits_verdict() {
             return true;
         }
+        // A paused update leaves the tasks where they are.
         if self.service.is_paused() {
             return false;
         }
@@ -387,6 +467,7 @@ pub(super) fn cut_short(service: &Service) -> Option<RolloutFault> {
     }
 }
 
+/// The fault for a slot that has lost `count` tasks, worded after how the `last` one ended.
 fn failed(service: &Service, last: &Task, count: usize) -> RolloutFault {
     let count = count as u64;
     let cause = last.status.fault.clone().map(Box::new);

@@ -57,13 +57,21 @@ pub fn image_needs(view: &Snapshot) -> ImageNeeds {
             }
         }
     }
-    let mut old = Vec::from_iter(last_users.into_iter().filter(|it| !required.contains(&it.0)));
-    old.sort_by_key(|(_, deployment)| deployment.meta.spec_version);
-    let old = old.into_iter().map(|(name, deployment)| {
-        let newest = view.deployments_of(deployment.stack()).last().map_or(deployment, |it| it);
-        OldImage { name, last_deploy_at: newest.meta.created_at }
-    });
-    ImageNeeds { old: old.collect(), required }
+    last_users.retain(|name, _| !required.contains(name));
+    ImageNeeds { old: oldest_first(view, last_users), required }
+}
+
+/// Sorts images by the age of the last revision that names each.
+fn oldest_first(view: &Snapshot, last_users: BTreeMap<String, &Deployment>) -> Vec<OldImage> {
+    let mut by_age = Vec::from_iter(last_users);
+    by_age.sort_by_key(|(_, last_user)| last_user.meta.spec_version);
+    let mut images = Vec::new();
+    for (name, last_user) in by_age {
+        let newest = view.deployments_of(last_user.stack()).last();
+        let last_deploy_at = newest.map_or(last_user.meta.created_at, |it| it.meta.created_at);
+        images.push(OldImage { name, last_deploy_at });
+    }
+    images
 }
 
 /// The `newest` deployment of a stack, the last completed one, and the target of `swarm stack rollback`.
@@ -90,17 +98,20 @@ pub fn specs_with_earlier_images(view: &Snapshot, deployment: &Deployment) -> Ve
     if deployment.status.state != DeploymentState::Completed {
         return Vec::new();
     }
-    let specs = deployment.services.iter().filter_map(|entry| {
+    let mut specs = Vec::new();
+    for entry in &deployment.services {
         let present = service_of(view, deployment.stack(), &entry.name);
         if entry.is_one_shot(present) {
-            return None;
+            continue;
         }
-        let spec = entry.spec.as_ref()?;
+        let Some(spec) = &entry.spec else { continue };
         match present {
-            Some(present) if present.spec.image() == spec.image() => None,
-            Some(present) => Some(with_current_login(spec.clone(), &present.spec)),
-            None => Some(spec.clone()),
+            // The service still runs that image.
+            Some(present) if present.spec.image() == spec.image() => {}
+            Some(present) => specs.push(with_current_login(spec.clone(), &present.spec)),
+            // The rollback would create the service again.
+            None => specs.push(spec.clone()),
         }
-    });
-    specs.collect()
+    }
+    specs
 }

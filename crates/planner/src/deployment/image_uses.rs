@@ -63,6 +63,7 @@ pub fn image_uses(view: &Snapshot) -> BTreeMap<String, Vec<ImageUse<'_>>> {
         let Ok(image) = spec.image().parse::<ImageRef>() else { continue };
         let uses = all.entry(image.lookup_name()).or_default();
         let name = &spec.annotations.name;
+        // The service is already listed for this image, at least as urgently.
         if urgency == Urgency::Rollback && uses.iter().any(|it| it.spec.annotations.name == *name) {
             continue;
         }
@@ -80,16 +81,14 @@ pub fn image_uses(view: &Snapshot) -> BTreeMap<String, Vec<ImageUse<'_>>> {
     all
 }
 
+/// How soon the service's current spec needs its image.
 fn urgency(view: &Snapshot, service: &Service) -> Urgency {
-    let runs = view.tasks_of_service(&service.id).any(|task| {
+    let runs_image = view.tasks_of_service(&service.id).any(|task| {
         task.status.state == TaskState::Running
             && task.spec().container().is_some_and(|it| it.image == service.spec.image())
     });
-    if runs || service.spec.is_scheduled() && !service.is_stopped() {
-        Urgency::Active
-    } else {
-        Urgency::Idle
-    }
+    let has_active_schedule = service.spec.is_scheduled() && !service.is_stopped();
+    if runs_image || has_active_schedule { Urgency::Active } else { Urgency::Idle }
 }
 
 /// The specs to which `service rollback` and `stack rollback` would return.
@@ -104,6 +103,7 @@ fn rollback_targets(view: &Snapshot) -> Vec<&ServiceSpec> {
     specs
 }
 
+/// For each service, the nodes that have a standby copy of one of its volumes.
 fn standby_nodes(view: &Snapshot) -> BTreeMap<ServiceId, BTreeSet<NodeId>> {
     let mut nodes = BTreeMap::<ServiceId, BTreeSet<NodeId>>::new();
     for volume in view.volumes() {

@@ -34,6 +34,7 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices,
         let object = format!("service {}", file.spec.annotations.name);
         sources.push(match source(view, stack, file) {
             Ok(source) => source,
+            // The request has no image to fall back on.
             Err(reason) if file.keeps_image => {
                 return Err(DeployError::conflict(object, reason));
             }
@@ -57,17 +58,21 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices,
 
 /// Refuses a stack whose services do not run a completed revision.
 fn check_tested(view: &Snapshot, stack: &str) -> Result<(), DeployError> {
-    let reason = match newest(view, stack) {
-        None => ImageRefusal::NoRevision,
-        Some(it) if it.status.state != DeploymentState::Completed => {
-            ImageRefusal::Incomplete { revision: it.revision, state: it.status.state.as_str() }
-        }
-        Some(it) => match drifted_services(view, it).join(", ") {
-            names if names.is_empty() => return Ok(()),
-            names => ImageRefusal::Drifted { revision: it.revision, names },
-        },
+    let refuse = |reason: ImageRefusal| {
+        Err(DeployError::conflict(format!("cannot take the images of stack {stack}"), reason))
     };
-    Err(DeployError::conflict(format!("cannot take the images of stack {stack}"), reason))
+    let Some(deployment) = newest(view, stack) else { return refuse(ImageRefusal::NoRevision) };
+    let revision = deployment.revision;
+    let state = deployment.status.state;
+    if state != DeploymentState::Completed {
+        return refuse(ImageRefusal::Incomplete { revision, state: state.as_str() });
+    }
+    // Services were changed by hand since the revision completed.
+    let names = drifted_services(view, deployment).join(", ");
+    if !names.is_empty() {
+        return refuse(ImageRefusal::Drifted { revision, names });
+    }
+    Ok(())
 }
 
 /// The stored spec whose image the service gets; `None` if the request names the image.
@@ -76,19 +81,23 @@ fn source(
     stack: &StackSpec,
     file: &StackServiceSpec,
 ) -> Result<Option<ServiceSpec>, ImageRefusal> {
-    let source = match stack.images_from.as_str() {
-        "" if stack.data_from.is_some() => match forked(view, stack, file) {
+    let source = if !stack.images_from.is_empty() {
+        // `--images-from` names the stack whose images are promoted.
+        promoted(view, &stack.images_from, &stack.name, file)?.clone()
+    } else if stack.data_from.is_some() {
+        // A new fork gets the images that fit its data.
+        match forked(view, stack, file) {
             Some(source) => source,
-            None if file.keeps_image => {
-                return Err(ImageRefusal::NotInSource);
-            }
+            None if file.keeps_image => return Err(ImageRefusal::NotInSource),
             None => return Ok(None),
-        },
-        "" if !file.keeps_image => return Ok(None),
-        "" => spec_with_image(view, &stack.name, &file.spec)
+        }
+    } else if file.keeps_image {
+        // The service has `build`, and this deploy brings no new image.
+        spec_with_image(view, &stack.name, &file.spec)
             .cloned()
-            .ok_or_else(|| ImageRefusal::NotBuilt { image: file.spec.image().to_owned() })?,
-        other => promoted(view, other, &stack.name, file)?.clone(),
+            .ok_or_else(|| ImageRefusal::NotBuilt { image: file.spec.image().to_owned() })?
+    } else {
+        return Ok(None);
     };
     if !may_take(view, stack, &file.spec, &source) {
         return Err(ImageRefusal::HostAccess { service: source.annotations.name.to_owned() });
@@ -115,19 +124,24 @@ fn forked(view: &Snapshot, stack: &StackSpec, file: &StackServiceSpec) -> Option
     let name = format!("{source}{}", file.spec.annotations.name.strip_prefix(&stack.name)?);
     let mut spec = spec_at_fork(view, request, &name)?;
     // A rollback leaves the spec of a rejected migration in place, and the fork would run it.
-    let is_newest =
+    let forks_newest_revision =
         newest(view, source).map(|it| it.id) == request.revision.map(|it| it.deployment);
     if let Some(present) = service_of(view, source, &name)
-        && is_newest
+        && forks_newest_revision
         && present.spec.image() == spec.image()
     {
         spec.clone_from(released_spec(view, present)?);
     }
-    let keeps_digest = file.tag_lookup.as_ref().is_some_and(|it| !it.pulls);
-    (file.keeps_image || keeps_digest && spec.has_pinned_image_of(&file.spec)).then_some(spec)
+    if file.keeps_image {
+        return Some(spec);
+    }
+    // The file names the same tag, and the user hasn't asked to pull a newer image.
+    let keeps_digest = file.tag_lookup.as_ref().is_some_and(|lookup| !lookup.pulls);
+    (keeps_digest && spec.has_pinned_image_of(&file.spec)).then_some(spec)
 }
 
-/// The spec of the same service in the stack `other`.
+/// The spec of the same service in the stack `other`. Refuses unless it has a built image for a service that
+/// needs one, or a digest for the image that the file names.
 fn promoted<'v>(
     view: &'v Snapshot,
     other: &str,
@@ -136,11 +150,10 @@ fn promoted<'v>(
 ) -> Result<&'v ServiceSpec, ImageRefusal> {
     let own = &file.spec.annotations.name;
     let name = format!("{other}{}", own.strip_prefix(stack).unwrap_or(own));
-    let source = service_of(view, other, &name).and_then(|it| released_spec(view, it));
-    let source = source.ok_or_else(|| ImageRefusal::NotReleased {
-        stack: other.to_owned(),
-        service: name.clone(),
-    })?;
+    let released = service_of(view, other, &name).and_then(|service| released_spec(view, service));
+    let Some(source) = released else {
+        return Err(ImageRefusal::NotReleased { stack: other.to_owned(), service: name });
+    };
     let is_build = file.keeps_image && source.build_digest().is_some();
     if is_build || source.has_pinned_image_of(&file.spec) {
         return Ok(source);
@@ -182,13 +195,13 @@ fn released_job_spec<'v>(
     newest_first: impl Iterator<Item = &'v Deployment>,
     name: &str,
 ) -> Option<&'v ServiceSpec> {
-    // The newest revision that may count, and whether a rollback has been passed.
-    let mut limit = u64::MAX;
+    // The walk goes back in time. A rollback discards what was found so far, and limits what counts next.
+    let mut max_revision = u64::MAX;
     let mut is_past_rollback = false;
     let mut released = None;
     for deployment in newest_first {
         // A manual rollback has skipped this revision.
-        if deployment.revision > limit {
+        if deployment.revision > max_revision {
             continue;
         }
         // A rollback only returns to a completed revision.
@@ -196,7 +209,7 @@ fn released_job_spec<'v>(
             continue;
         }
         if deployment.is_rollback {
-            limit = deployment.target_revision;
+            max_revision = deployment.target_revision;
             is_past_rollback = true;
             released = None;
         } else if is_undone(deployment) {
@@ -214,17 +227,23 @@ fn released_job_spec<'v>(
     released
 }
 
-/// Deployers choose the images of services without host access. Such an image must not get host access,
-/// unless the request names its digest.
+/// Whether the requested `spec` may take the image of `source`. Deployers choose the images of services
+/// without host access, so such an image must not gain it unnoticed.
 pub(super) fn may_take(
     view: &Snapshot,
     stack: &StackSpec,
     spec: &ServiceSpec,
     source: &ServiceSpec,
 ) -> bool {
-    !gets_host_access(view, stack, spec)
-        || has_host_access(source, |name| view.service_by_name(name).map(|it| &it.spec))
-        || digest(spec) == digest(source)
+    if !gets_host_access(view, stack, spec) {
+        return true;
+    }
+    // The image has host access already, so no deployer has chosen it.
+    if has_host_access(source, |name| view.service_by_name(name).map(|service| &service.spec)) {
+        return true;
+    }
+    // The request itself names that digest.
+    digest(spec) == digest(source)
 }
 
 /// Whether a requested spec has host access after the deploy.
@@ -236,7 +255,7 @@ pub(super) fn gets_host_access(view: &Snapshot, stack: &StackSpec, spec: &Servic
     })
 }
 
-/// A sidecar has the host access of its primaries, which `find` finds by name.
+/// Whether the spec has host access. A sidecar has that of its primaries, which `find` finds by name.
 fn has_host_access<'s>(
     spec: &'s ServiceSpec,
     find: impl Fn(&str) -> Option<&'s ServiceSpec>,
@@ -246,5 +265,5 @@ fn has_host_access<'s>(
 }
 
 fn digest(spec: &ServiceSpec) -> Option<&str> {
-    spec.image().split_once('@').map(|it| it.1)
+    spec.image().split_once('@').map(|(_, digest)| digest)
 }

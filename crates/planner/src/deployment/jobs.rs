@@ -38,18 +38,18 @@ pub(crate) fn no_migration_runs(
     for (name, service) in services.filter(|(_, service)| is_migration(view, service)) {
         expect.push(Expect { object: ObjectId::Service(service.id), what: Expected::Idle });
         let mut tasks = view.tasks_of_service(&service.id);
-        if let Some(task) = tasks.find(|task| task.may_have_process()) {
-            let node = task.node.and_then(|node| view.node(&node));
-            let host = node.map_or("a removed node", |node| &node.description.hostname);
-            return Err(match node {
-                Some(node) if view.is_lost(task) => RunningMigration::OnLostNode {
-                    name: name.to_string(),
-                    host: host.to_owned(),
-                    command: removal_command(view, node),
-                },
-                _ => RunningMigration::Running { name: name.to_string(), host: host.to_owned() },
-            });
+        let Some(task) = tasks.find(|task| task.may_have_process()) else { continue };
+        let name = name.to_string();
+        let Some(node) = task.node.and_then(|id| view.node(&id)) else {
+            return Err(RunningMigration::Running { name, host: "a removed node".to_owned() });
+        };
+        let host = node.description.hostname.clone();
+        // The node is down, so nobody knows whether the migration has ended.
+        if view.is_lost(task) {
+            let command = removal_command(view, node);
+            return Err(RunningMigration::OnLostNode { name, host, command });
         }
+        return Err(RunningMigration::Running { name, host });
     }
     Ok(expect)
 }

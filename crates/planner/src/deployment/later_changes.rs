@@ -12,22 +12,25 @@ pub(super) struct LaterChanges<'s> {
 }
 
 impl<'s> LaterChanges<'s> {
-    /// `number` is the revision of the change. A new release supersedes every change except scaling, which
-    /// only another number of replicas supersedes.
+    /// Looks at the revisions after `number`, the revision of the change.
     pub(super) fn of(service: &'s Service, number: u64) -> Self {
         let own = service.revision(number);
-        let has_scaled = own.is_some_and(|it| it.scales);
-        let has_only_scaled = own.is_some_and(|it| it.scales && !it.kind.changes_release());
-        let supersedes = |later: &&Revision| {
-            if later.scales && has_scaled {
+        let own_scales = own.is_some_and(|own| own.scales);
+        let own_only_scales = own.is_some_and(|own| own.scales && !own.kind.changes_release());
+        let supersedes = |later: &Revision| {
+            // Another number of replicas replaces the one that the change has set.
+            if later.scales && own_scales {
                 return true;
             }
-            later.kind.changes_release() && !has_only_scaled
+            // A new release supersedes every change except mere scaling.
+            later.kind.changes_release() && !own_only_scales
         };
-        let later = || service.revisions.iter().filter(|it| it.number > number);
+        let is_automatic = |revision: &Revision| revision.author.is_empty();
+        let later = || service.revisions.iter().filter(|revision| revision.number > number);
         Self {
-            superseded_by: later().filter(|it| !it.author.is_empty()).find(supersedes),
-            rollback: later().find(|it| it.author.is_empty() && it.kind == RevisionKind::Rollback),
+            superseded_by: later().find(|revision| !is_automatic(revision) && supersedes(revision)),
+            rollback: later()
+                .find(|revision| is_automatic(revision) && revision.kind == RevisionKind::Rollback),
         }
     }
 }

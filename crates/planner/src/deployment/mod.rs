@@ -189,8 +189,11 @@ fn is_undone(deployment: &Deployment) -> bool {
     }
     // The rollback has failed or was superseded, after it had written the earlier specs.
     let mut services = status.services.iter();
-    services.any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
-        || status.failures.iter().any(|failure| {
-            failure.is_of_rollback && !matches!(failure.fault, RolloutFault::RollbackRefused { .. })
-        })
+    if services.any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack)) {
+        return true;
+    }
+    // A service has failed with its earlier spec. A rollback that was refused has written nothing.
+    status.failures.iter().any(|failure| {
+        failure.is_of_rollback && !matches!(failure.fault, RolloutFault::RollbackRefused { .. })
+    })
 }

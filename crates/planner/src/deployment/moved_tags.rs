@@ -46,10 +46,13 @@ impl<'v> Held<'v> {
     /// Whether it has the tag of a requested spec, and a digest.
     fn fits(self, spec: &ServiceSpec) -> bool {
         let tag = |image: &str| image.parse::<ImageRef>().ok()?.tagged_name();
-        self.image().contains('@')
-            && tag(self.image()).is_some_and(|it| Some(it) == tag(spec.image()))
+        if !self.image().contains('@') {
+            return false;
+        }
+        tag(self.image()).is_some_and(|own_tag| Some(own_tag) == tag(spec.image()))
     }
 
+    /// Makes the spec use this image.
     fn give_to(self, spec: &mut ServiceSpec) {
         if let Self::Spec(source) = self {
             spec.take_image(source);
@@ -60,68 +63,104 @@ impl<'v> Held<'v> {
     }
 }
 
+/// The image that a requested service gets.
+enum Choice<'v> {
+    /// The one in the request.
+    Requested,
+    /// The one that the stack has, with nothing to tell the user.
+    Keep(Held<'v>),
+    /// The one that the stack has, although the tag has a newer one.
+    KeepOutdated(Held<'v>),
+    /// The one of the running spec, which has no digest.
+    KeepUnpinned(&'v ServiceSpec),
+}
+
 /// Gives each service with a [`TagLookup`] the image that it keeps. Returns a warning for each tag that
-/// has a newer image.
+/// has a newer image, and for each service that stays without a digest.
 ///
 /// # Errors
 ///
 /// A deployer or a worker may have planted the image that a service would keep.
 pub(super) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<String>, DeployError> {
-    let mut kept = Vec::new();
-    let mut outdated = BTreeMap::<String, Vec<&str>>::new();
-    let mut unpinned = Vec::new();
+    let mut kept_images = Vec::new();
+    let mut services_by_moved_tag = BTreeMap::<String, Vec<&str>>::new();
+    let mut unpinned_warnings = Vec::new();
     for (file, held) in stack.services.iter().zip(held_images(view, stack)) {
         let spec = &file.spec;
-        if file.tag_lookup.as_ref().is_some_and(|it| !it.pulls)
-            && let Some(running) = without_digest(view, &stack.name, spec)
-        {
-            unpinned.push(format!(
-                "service {} keeps image {} without a digest, so another node may pull a newer build: \
-                 `swarm up --pull` pins it, and replaces the tasks",
-                spec.annotations.name,
-                familiar(running.image())
-            ));
-            kept.push(Some(Held::Spec(running)));
-            continue;
-        }
-        let held = held.filter(|it| !is_same_image(it.image(), spec.image()));
-        let Some((lookup, held)) = file.tag_lookup.as_ref().zip(held) else {
-            kept.push(None);
-            continue;
+        let name = spec.annotations.name.as_str();
+        let choice = match &file.tag_lookup {
+            Some(lookup) => choose(view, stack, spec, lookup, held)?,
+            None => Choice::Requested,
         };
-        let doubt = doubt(view, stack, spec, lookup, held);
-        // The tag has only moved for other platforms, so a new digest would restart the tasks for nothing.
-        if runs_same_manifests(view, spec, lookup, held.image()) {
-            kept.push(doubt.is_none().then_some(held));
-            continue;
-        }
-        // The user has asked for the newer image.
-        if lookup.pulls {
-            kept.push(None);
-            continue;
-        }
-        if let Some(doubt) = doubt {
-            return Err(untrusted(spec, held, doubt));
-        }
-        // Without a digest the lookup has failed, and the client says so.
-        if spec.image().contains('@') {
-            outdated.entry(familiar(spec.image())).or_default().push(&spec.annotations.name);
-        }
-        kept.push(Some(held));
+        kept_images.push(match choice {
+            Choice::Requested => None,
+            Choice::Keep(held) => Some(held),
+            Choice::KeepOutdated(held) => {
+                services_by_moved_tag.entry(familiar(spec.image())).or_default().push(name);
+                Some(held)
+            }
+            Choice::KeepUnpinned(running) => {
+                unpinned_warnings.push(format!(
+                    "service {name} keeps image {} without a digest, so another node may pull a newer build: \
+                     `swarm up --pull` pins it, and replaces the tasks",
+                    familiar(running.image())
+                ));
+                Some(Held::Spec(running))
+            }
+        });
     }
-    let warnings = outdated.into_iter().map(|(image, services)| {
-        format!(
+    let mut warnings = Vec::new();
+    for (image, services) in services_by_moved_tag {
+        warnings.push(format!(
             "a newer image {image} exists, and was not deployed to {}: `swarm up --pull` takes it",
             services.join(", ")
-        )
-    });
-    let warnings = warnings.chain(unpinned).collect();
-    for (file, held) in stack.services.iter_mut().zip(kept) {
-        if let Some(held) = held {
+        ));
+    }
+    warnings.extend(unpinned_warnings);
+    for (file, kept) in stack.services.iter_mut().zip(kept_images) {
+        if let Some(held) = kept {
             held.give_to(&mut file.spec);
         }
     }
     Ok(warnings)
+}
+
+/// Chooses between the image in the requested `spec` and the one that the stack has `held` for its tag.
+fn choose<'v>(
+    view: &'v Snapshot,
+    stack: &StackSpec,
+    spec: &ServiceSpec,
+    lookup: &TagLookup,
+    held: Option<Held<'v>>,
+) -> Result<Choice<'v>, DeployError> {
+    if !lookup.pulls
+        && let Some(running) = without_digest(view, &stack.name, spec)
+    {
+        return Ok(Choice::KeepUnpinned(running));
+    }
+    // The tag is new to the stack.
+    let Some(held) = held else { return Ok(Choice::Requested) };
+    // The tag hasn't moved.
+    if is_same_image(held.image(), spec.image()) {
+        return Ok(Choice::Requested);
+    }
+    let doubt = doubt(view, stack, spec, lookup, held);
+    // The tag has only moved for other platforms, so a new digest would restart the tasks for nothing.
+    if runs_same_manifests(view, spec, lookup, held.image()) {
+        return Ok(if doubt.is_none() { Choice::Keep(held) } else { Choice::Requested });
+    }
+    // The user has asked for the newer image.
+    if lookup.pulls {
+        return Ok(Choice::Requested);
+    }
+    if let Some(doubt) = doubt {
+        return Err(untrusted(spec, held, doubt));
+    }
+    // Without a digest the lookup has failed, and the client says so.
+    if !spec.image().contains('@') {
+        return Ok(Choice::Keep(held));
+    }
+    Ok(Choice::KeepOutdated(held))
 }
 
 /// The service's spec, if it runs the requested tag without a digest, as after a registry was too slow for the
@@ -137,56 +176,85 @@ fn without_digest<'v>(
     (service.spec.image() == tag && runs).then_some(&service.spec)
 }
 
-/// The image that the stack has for each requested service.
+/// The image that the stack has for each requested service: its own, or else any other with the same tag.
 fn held_images<'v>(view: &'v Snapshot, stack: &StackSpec) -> Vec<Option<Held<'v>>> {
     if stack.services.iter().all(|it| it.tag_lookup.is_none()) {
         return vec![None; stack.services.len()];
     }
-    let own = stack.services.iter().map(|it| own_image(view, &stack.name, &it.spec));
-    let own = Vec::from_iter(own);
-    let services = services_of(view, &stack.name).into_values();
-    let released = services.filter_map(|it| released_spec(view, it));
+    let own_images =
+        Vec::from_iter(stack.services.iter().map(|file| own_image(view, &stack.name, &file.spec)));
+    // All images of the stack, in the order of preference.
+    let mut stack_images = Vec::from_iter(own_images.iter().flatten().copied());
+    for service in services_of(view, &stack.name).into_values() {
+        stack_images.extend(released_spec(view, service).map(Held::Spec));
+    }
     // The revision still has the image of a service that a user has removed or updated by hand.
-    let completed = view.deployments_of(&stack.name);
-    let completed = completed.filter(|it| it.status.state == DeploymentState::Completed).last();
-    let recorded =
-        completed.into_iter().flat_map(|it| &it.services).filter_map(|it| it.spec.as_ref());
-    let specs = released.chain(recorded).map(Held::Spec);
-    let all = Vec::from_iter(own.iter().flatten().copied().chain(specs));
-    let any = |spec: &ServiceSpec| all.iter().copied().find(|it| it.fits(spec));
-    stack.services.iter().zip(own).map(|(file, own)| own.or_else(|| any(&file.spec))).collect()
+    let deployments = view.deployments_of(&stack.name);
+    let completed = deployments.filter(|it| it.status.state == DeploymentState::Completed);
+    if let Some(revision) = completed.last() {
+        let specs = revision.services.iter().filter_map(|entry| entry.spec.as_ref());
+        stack_images.extend(specs.map(Held::Spec));
+    }
+    let mut held = Vec::new();
+    for (file, own) in stack.services.iter().zip(own_images) {
+        held.push(
+            own.or_else(|| stack_images.iter().copied().find(|image| image.fits(&file.spec))),
+        );
+    }
+    held
 }
 
 /// The service's own image, or else the last one that ran on its data, as before `swarm down`.
 fn own_image<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<Held<'v>> {
+    let service = service_of(view, stack, &spec.annotations.name);
+    if let Some(released) = service.and_then(|service| released_spec(view, service))
+        && Held::Spec(released).fits(spec)
+    {
+        return Some(Held::Spec(released));
+    }
+    // A new service has no id yet.
+    let id = service.map_or(ServiceId::MIN, |service| service.id);
+    image_on_volumes(view, id, spec).or_else(|| image_on_folders(view, stack, spec))
+}
+
+/// The last image with the spec's tag that ran on one of its volumes. Prefers that of the same service.
+fn image_on_volumes<'v>(view: &'v Snapshot, id: ServiceId, spec: &ServiceSpec) -> Option<Held<'v>> {
+    let mut fitting = Vec::new();
+    for name in planned_volumes(view, id, spec) {
+        let Some(volume) = view.volume_by_name(&name) else { continue };
+        for record in &volume.images {
+            let held = Held::Volume(volume, &record.image);
+            if held.fits(spec) {
+                fitting.push((record, held));
+            }
+        }
+    }
+    let (_, best) = fitting
+        .into_iter()
+        .max_by_key(|(record, _)| (record.service == spec.annotations.name, record.order))?;
+    Some(best)
+}
+
+/// An image with the spec's tag that last ran on its host folders. Prefers that of the same service, and then
+/// one of the same stack.
+fn image_on_folders<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<Held<'v>> {
     let name = &spec.annotations.name;
-    let service = service_of(view, stack, name);
-    let released = service.and_then(|it| released_spec(view, it)).map(Held::Spec);
-    let on_volume = || {
-        let id = service.map_or(ServiceId::MIN, |it| it.id);
-        let names = planned_volumes(view, id, spec);
-        let volumes = names.iter().filter_map(|it| view.volume_by_name(it));
-        let records = volumes.flat_map(|volume| {
-            volume.images.iter().map(move |record| (record, Held::Volume(volume, &record.image)))
-        });
-        let fitting = records.filter(|(_, held)| held.fits(spec));
-        fitting.max_by_key(|(it, _)| (it.service == *name, it.order)).map(|(_, held)| held)
+    let user = FolderUse::of_spec(spec)?;
+    if user.folders.iter().all(|folder| folder.is_device) {
+        return None;
+    }
+    // A project keeps its data when it gets another name, and when its folder is moved.
+    let has_same_data = |tie: &FolderTie| {
+        let shared = user.shared(&tie.folders);
+        tie.service == *name
+            || shared.is_some_and(|folder| folder.is_writable || tie.stack == stack)
     };
-    let on_folder = || {
-        let user =
-            FolderUse::of_spec(spec).filter(|it| it.folders.iter().any(|it| !it.is_device))?;
-        // A project keeps its data when it gets another name, and when its folder is moved.
-        let is_own = |tie: &&FolderTie| {
-            let shared = user.shared(&tie.folders);
-            tie.service == *name || shared.is_some_and(|it| it.is_writable || tie.stack == stack)
-        };
-        let ties = view.all_folder_ties().iter().filter(is_own);
-        let fitting = ties.filter(|it| Held::Folder(&it.image).fits(spec));
-        fitting
-            .max_by_key(|it| (it.service == *name, it.stack == stack))
-            .map(|it| Held::Folder(&it.image))
-    };
-    released.filter(|it| it.fits(spec)).or_else(on_volume).or_else(on_folder)
+    let best = view
+        .all_folder_ties()
+        .iter()
+        .filter(|tie| has_same_data(tie) && Held::Folder(&tie.image).fits(spec))
+        .max_by_key(|tie| (tie.service == *name, tie.stack == stack))?;
+    Some(Held::Folder(&best.image))
 }
 
 /// Whether the tag has the same manifests as the `held` image for the nodes of the service.
@@ -196,26 +264,31 @@ fn runs_same_manifests(
     lookup: &TagLookup,
     held: &str,
 ) -> bool {
-    in_registry(lookup, held).is_some_and(|earlier| {
-        let is_changed = |node: &&Node| earlier.changed_platforms.iter().any(|it| is_for(it, node));
-        !nodes_of(view, spec).iter().any(is_changed)
-    })
+    let Some(earlier) = in_registry(lookup, held) else { return false };
+    let gets_other_manifest =
+        |node: &Node| earlier.changed_platforms.iter().any(|platform| is_for(platform, node));
+    !nodes_of(view, spec).into_iter().any(gets_other_manifest)
 }
 
 /// The nodes of the service's tasks. If a task has yet to get a node, all nodes that the constraints allow.
 fn nodes_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Node> {
-    let is_allowed = |node: &&Node| constraint::met(&spec.task.placement.constraints, node);
-    let allowed = || view.nodes().map(AsRef::as_ref).filter(is_allowed).collect::<Vec<&Node>>();
+    let is_allowed = |node: &Node| constraint::met(&spec.task.placement.constraints, node);
+    let all_allowed = || -> Vec<&'v Node> {
+        view.nodes().map(AsRef::as_ref).filter(|node: &&Node| is_allowed(node)).collect()
+    };
     if spec.mode.is_global() {
-        return allowed();
+        return all_allowed();
     }
-    let service = view.service_by_name(&spec.annotations.name);
-    let tasks = service.into_iter().flat_map(|it| view.tasks_of_service(&it.id));
-    let assigned: Option<Vec<&Node>> = tasks
-        .filter(|it| it.wanted())
-        .map(|task| view.node(&task.node?).map(AsRef::as_ref).filter(is_allowed))
-        .collect();
-    assigned.filter(|it| !it.is_empty()).unwrap_or_else(allowed)
+    let Some(service) = view.service_by_name(&spec.annotations.name) else { return all_allowed() };
+    let mut assigned: Vec<&Node> = Vec::new();
+    for task in view.tasks_of_service(&service.id).filter(|task| task.wanted()) {
+        match task.node.and_then(|id| view.node(&id)) {
+            Some(node) if is_allowed(node) => assigned.push(node),
+            // The task has no node, or the new constraints send it to another one.
+            _ => return all_allowed(),
+        }
+    }
+    if assigned.is_empty() { all_allowed() } else { assigned }
 }
 
 /// Whether a node may pull the manifest of this platform. A manifest without one may run anywhere.
@@ -229,6 +302,7 @@ fn is_for(platform: &Platform, node: &Node) -> bool {
         || platform.os == own.os && go_architecture(&platform.architecture) == architecture
 }
 
+/// What the registry has said about an earlier `image` of the tag; `None` if it doesn't have that digest.
 fn in_registry<'l>(lookup: &'l TagLookup, image: &str) -> Option<&'l EarlierImage> {
     lookup.earlier.iter().find(|it| is_same_image(&it.digest, image))
 }

@@ -34,7 +34,7 @@ impl ObjectChanges {
         ids: &mut IdSource,
     ) -> Result<Self, DeployError> {
         let mut this = Self::default();
-        this.networks(view, stack)?;
+        this.add_networks(view, stack)?;
         for spec in &stack.secrets {
             let has_data = |id| match id {
                 ObjectId::Secret(id) => view.secret(&id).is_some_and(|it| {
@@ -46,7 +46,7 @@ impl ObjectChanges {
             let meta = Meta::default();
             let secret = Secret { id, meta, spec: spec.clone(), internal: false };
             let create = Change::CreateSecret(Box::new(secret));
-            this.payload(view, &spec.annotations, has_data, ObjectId::Secret(id), create)?;
+            this.add_payload(view, &spec.annotations, has_data, ObjectId::Secret(id), create)?;
         }
         for spec in &stack.configs {
             let has_data = |id| match id {
@@ -58,7 +58,7 @@ impl ObjectChanges {
             let config = Config { id: ids.draw(), meta: Meta::default(), spec: spec.clone() };
             let new = ObjectId::Config(config.id);
             let create = Change::CreateConfig(Box::new(config));
-            this.payload(view, &spec.annotations, has_data, new, create)?;
+            this.add_payload(view, &spec.annotations, has_data, new, create)?;
         }
         this.mark_external(view, stack);
         Ok(this)
@@ -79,10 +79,13 @@ impl ObjectChanges {
             .filter_map(|it| view.config_by_name(&it.name))
             .map(|it| (ObjectId::Config(it.id), &it.spec.annotations));
         for (id, present) in BTreeMap::from_iter(secrets.chain(configs)) {
+            // The object belongs to another stack, or is an older version of a name.
+            if present.stack() != stack.name || present.version_of().is_some() {
+                continue;
+            }
             let mut marked = present.clone();
             marked.outlive_stack();
-            if marked != *present && present.stack() == stack.name && present.version_of().is_none()
-            {
+            if marked != *present {
                 self.changes.push(rename(id, marked));
             }
         }
@@ -94,27 +97,19 @@ impl ObjectChanges {
         view: &Snapshot,
         changes: impl Iterator<Item = &'d VersionChange>,
     ) -> Self {
-        let mut undone = BTreeMap::<(&str, &str), VersionChange>::new();
-        for change in changes {
-            let Some(holder) = holder(view, change.after, &change.name) else { continue };
-            let unchanged = VersionChange { before: holder, after: holder, ..change.clone() };
-            let entry = undone.entry((holder.kind(), &change.name)).or_insert(unchanged);
-            if entry.after == change.after {
-                entry.after = change.before;
-            }
-        }
         let mut this = Self::default();
-        for change in undone.into_values().filter(|it| it.before != it.after) {
+        for change in reversals(view, changes) {
             let all = versions(view, change.after, |id| id == change.after);
-            let Some(target) = all.iter().find(|it| it.is_wanted) else { continue };
+            // The earlier version has been removed.
+            let Some(target) = all.iter().find(|version| version.is_wanted) else { continue };
             let mut wanted =
                 Annotations { name: change.name.clone(), ..target.annotations.clone() };
             wanted.set_version_of(None);
-            // A user may have removed the label that makes the target a version of this name.
-            let Some(rotation) = rotation(&wanted, &all, rename).filter(|it| it.next.is_some())
-            else {
+            let Some(rotation) = rotation(&wanted, &all, rename) else { continue };
+            // A user has removed the label that makes the target a version of this name.
+            if rotation.next.is_none() {
                 continue;
-            };
+            }
             this.changes.extend(rotation.changes);
             let kind = change.after.kind();
             this.objects.push(PlannedObject::new(kind, &change.name, DeployAction::Update));
@@ -123,13 +118,15 @@ impl ObjectChanges {
         this
     }
 
-    fn networks(&mut self, view: &Snapshot, stack: &StackSpec) -> Result<(), DeployError> {
+    /// Creates the stack's missing networks, and records the id that each network has in the cluster.
+    fn add_networks(&mut self, view: &Snapshot, stack: &StackSpec) -> Result<(), DeployError> {
         for network in &stack.networks {
             let kind = "network";
             let name = network.spec.annotations.name.clone();
             let id = match (view.network_by_name(&name), network.is_external) {
                 (None, true) => return Err(DeployError::Missing { kind, name }),
                 (Some(found), true) => {
+                    // If the stack owns the network, its files could no longer create it after a removal.
                     let mut marked = found.spec.annotations.clone();
                     marked.outlive_stack();
                     if marked.stack() == stack.name && marked != found.spec.annotations {
@@ -156,8 +153,9 @@ impl ObjectChanges {
         Ok(())
     }
 
-    /// Gives the `wanted` name to a version that `has_data`. `create` adds one with the id `new`.
-    fn payload(
+    /// Gives the `wanted` name to a secret or config that `has_data`. If there is none, `create` adds one with
+    /// the id `new`.
+    fn add_payload(
         &mut self,
         view: &Snapshot,
         wanted: &Annotations,
@@ -170,21 +168,23 @@ impl ObjectChanges {
         let all = versions(view, new, has_data);
         let present = all.iter().find(|it| it.annotations.name == name);
         let (Some(present), Some(rotation)) = (present, rotation(wanted, &all, rename)) else {
-            let is_uploaded = |it: &&Version<'_, ObjectId>| {
-                it.is_wanted && it.annotations.version_of() == Some(&name)
-            };
-            let uploaded = all.iter().find(is_uploaded);
-            self.changes.push(uploaded.map_or(create, |it| rename(it.id, wanted.clone())));
+            // Nothing has the name yet. The data may have been uploaded ahead of the deploy.
+            let uploaded = all.iter().find(|version| {
+                version.is_wanted && version.annotations.version_of() == Some(&name)
+            });
+            self.changes
+                .push(uploaded.map_or(create, |version| rename(version.id, wanted.clone())));
             self.objects.push(PlannedObject::new(kind, &name, DeployAction::Create));
             return Ok(());
         };
+        // An object outside of the stack is never changed, but can be used if it has the same data.
         if present.annotations.stack() != wanted.stack() {
-            return if present.is_wanted {
-                Ok(())
-            } else {
-                Err(DeployError::Foreign { kind, name })
-            };
+            if present.is_wanted {
+                return Ok(());
+            }
+            return Err(DeployError::Foreign { kind, name });
         }
+        // Its data and labels are as in the files.
         if rotation.changes.is_empty() {
             return Ok(());
         }
@@ -195,11 +195,17 @@ impl ObjectChanges {
             ));
         }
         self.changes.extend(rotation.changes);
-        self.changes.extend(rotation.next.is_none().then_some(create));
+        // No stored version has the data.
+        if rotation.next.is_none() {
+            self.changes.push(create);
+        }
         self.objects.push(PlannedObject::new(kind, &name, DeployAction::Update));
         let before = present.id;
         let after = rotation.next.unwrap_or(new);
-        self.versions.extend((before != after).then_some(VersionChange { name, before, after }));
+        // A change of labels alone is no rotation.
+        if before != after {
+            self.versions.push(VersionChange { name, before, after });
+        }
         Ok(())
     }
 
@@ -211,15 +217,19 @@ impl ObjectChanges {
         unfinished: &[VersionChange],
     ) -> Vec<VersionChange> {
         let mut versions = self.versions;
-        for earlier in
-            unfinished.iter().filter(|it| holder(view, it.after, &it.name) == Some(it.after))
-        {
-            match versions.iter_mut().find(|it| it.before == earlier.after) {
+        for earlier in unfinished {
+            let still_has_name = holder(view, earlier.after, &earlier.name) == Some(earlier.after);
+            if !still_has_name {
+                continue;
+            }
+            match versions.iter_mut().find(|own| own.before == earlier.after) {
+                // This deploy rotates the same name again, so the two rotations become one.
                 Some(own) => own.before = earlier.before,
                 None => versions.push(earlier.clone()),
             }
         }
-        versions.retain(|it| it.before != it.after);
+        // A name that has returned to its first version leaves nothing to roll back.
+        versions.retain(|change| change.before != change.after);
         versions
     }
 
@@ -231,6 +241,25 @@ impl ObjectChanges {
             }
         }
     }
+}
+
+/// For each name that these rotations (newest first) have changed, the one rotation that takes it from its
+/// current version back to the earliest.
+fn reversals<'d>(
+    view: &Snapshot,
+    rotations: impl Iterator<Item = &'d VersionChange>,
+) -> Vec<VersionChange> {
+    let mut by_name = BTreeMap::<(&str, &str), VersionChange>::new();
+    for change in rotations {
+        let Some(current) = holder(view, change.after, &change.name) else { continue };
+        let unchanged = VersionChange { before: current, after: current, ..change.clone() };
+        let reversal = by_name.entry((current.kind(), &change.name)).or_insert(unchanged);
+        // The name goes one step further back, unless a user has rotated it since this change.
+        if reversal.after == change.after {
+            reversal.after = change.before;
+        }
+    }
+    by_name.into_values().filter(|reversal| reversal.before != reversal.after).collect()
 }
 
 /// The warning for an existing network whose settings differ from the file. A deploy doesn't change them.
@@ -252,8 +281,8 @@ fn kept_settings(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<String> 
     ))
 }
 
-/// Whether the files still have the `next` version of an earlier deployment, and a user has given its name
-/// to the `present` one.
+/// Whether moving the name from the `present` version to `next` undoes a rotation by hand: an earlier
+/// deployment used `next`, and a user has since given the name to `present`.
 fn undoes_rotation(
     view: &Snapshot,
     wanted: &Annotations,
@@ -283,14 +312,14 @@ fn undoes_rotation(
 pub(super) fn bind_payloads(view: &Snapshot, spec: &mut ServiceSpec) -> Result<(), DeployError> {
     let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
     let missing = |kind, name: &String| DeployError::Missing { kind, name: name.clone() };
-    for it in &mut container.secrets {
-        let found = view.secret_by_name(&it.name).or_else(|| view.secret(&it.id));
-        let found = found.filter(|secret| !secret.internal);
-        it.id = found.ok_or_else(|| missing("secret", &it.name))?.id;
+    for reference in &mut container.secrets {
+        let found = view.secret_by_name(&reference.name).or_else(|| view.secret(&reference.id));
+        let usable = found.filter(|secret| !secret.internal);
+        reference.id = usable.ok_or_else(|| missing("secret", &reference.name))?.id;
     }
-    for it in &mut container.configs {
-        let found = view.config_by_name(&it.name).or_else(|| view.config(&it.id));
-        it.id = found.ok_or_else(|| missing("config", &it.name))?.id;
+    for reference in &mut container.configs {
+        let found = view.config_by_name(&reference.name).or_else(|| view.config(&reference.id));
+        reference.id = found.ok_or_else(|| missing("config", &reference.name))?.id;
     }
     Ok(())
 }
@@ -312,13 +341,19 @@ pub fn upload_payload(view: &Snapshot, change: &Change) -> Option<Change> {
 /// Removes the older versions of a stack's secrets and configs that nothing needs.
 pub(super) fn remove_unused_versions(view: &Snapshot, stack: &str) -> Vec<Change> {
     let is_old = |it: &Annotations| it.version_of().is_some() && it.stack() == stack;
-    let secrets = view.secrets().filter(|it| is_old(&it.spec.annotations));
-    let secrets = secrets.map(|it| (ObjectId::Secret(it.id), Change::RemoveSecret(it.id)));
-    let configs = view.configs().filter(|it| is_old(&it.spec.annotations));
-    let configs = configs.map(|it| (ObjectId::Config(it.id), Change::RemoveConfig(it.id)));
-    let unused =
-        secrets.chain(configs).filter(|(id, _)| view.check_removal(*id, Removal::Prune).is_ok());
-    unused.map(|(_, change)| change).collect()
+    let is_unused = |id: ObjectId| view.check_removal(id, Removal::Prune).is_ok();
+    let mut changes = Vec::new();
+    for secret in view.secrets() {
+        if is_old(&secret.spec.annotations) && is_unused(ObjectId::Secret(secret.id)) {
+            changes.push(Change::RemoveSecret(secret.id));
+        }
+    }
+    for config in view.configs() {
+        if is_old(&config.spec.annotations) && is_unused(ObjectId::Config(config.id)) {
+            changes.push(Change::RemoveConfig(config.id));
+        }
+    }
+    changes
 }
 
 /// Removes the archives of paths that the stack no longer mounts. A spec that this deploy drops still
@@ -328,19 +363,24 @@ pub(super) fn remove_unused_archives(
     after: &Snapshot,
     stack: &str,
 ) -> Vec<Change> {
-    let is_present = |it: &Annotations| {
-        it.stack() == stack && it.version_of().is_none() && !it.fields.outlives_stack
-    };
     let referrers = before.referrers().chain(after.referrers());
     let containers = referrers.filter_map(|it| it.task_spec().container());
-    let named = BTreeSet::from_iter(containers.flat_map(|it| &it.secrets).map(|it| &it.name));
-    after
-        .secrets()
-        .filter(|it| it.spec.is_archive() && is_present(&it.spec.annotations))
-        .filter(|it| !named.contains(&it.spec.annotations.name))
-        .filter(|it| after.check_removal(ObjectId::Secret(it.id), Removal::Prune).is_ok())
-        .map(|it| Change::RemoveSecret(it.id))
-        .collect()
+    let mounted = BTreeSet::from_iter(containers.flat_map(|it| &it.secrets).map(|it| &it.name));
+    let mut changes = Vec::new();
+    for archive in after.secrets().filter(|secret| secret.spec.is_archive()) {
+        let annotations = &archive.spec.annotations;
+        if annotations.stack() != stack || annotations.fields.outlives_stack {
+            continue;
+        }
+        // Older versions are left to `remove_unused_versions`.
+        if annotations.version_of().is_some() || mounted.contains(&annotations.name) {
+            continue;
+        }
+        if after.check_removal(ObjectId::Secret(archive.id), Removal::Prune).is_ok() {
+            changes.push(Change::RemoveSecret(archive.id));
+        }
+    }
+    changes
 }
 
 /// All secrets or all configs, depending on `kind`.
@@ -365,6 +405,7 @@ fn holder(view: &Snapshot, kind: ObjectId, name: &str) -> Option<ObjectId> {
     }
 }
 
+/// The change that gives a secret or config another name and other labels.
 fn rename(id: ObjectId, annotations: Annotations) -> Change {
     match id {
         ObjectId::Secret(id) => Change::RenameSecret(id, annotations),

@@ -19,11 +19,13 @@ pub(super) fn warnings<'s>(
     let current = view.services_in(release.stack).filter_map(|it| it.spec.task.container());
     let in_use = BTreeSet::from_iter(current.flat_map(|it| &it.secrets).map(|it| it.id));
     let mut returning = BTreeMap::new();
+    // Secrets that no service uses now.
     for secret in specs.filter_map(|it| it.task.container()).flat_map(|it| &it.secrets) {
         if !in_use.contains(&secret.id) {
             returning.insert(secret.name.as_str(), secret.id);
         }
     }
+    // Earlier versions that get their names back.
     for change in &release.objects.versions {
         if let ObjectId::Secret(id) = change.after {
             returning.insert(change.name.as_str(), id);

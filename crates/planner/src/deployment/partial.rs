@@ -14,6 +14,7 @@ use crate::facts::one_shot::{is_cancelled, is_undone};
 use crate::facts::slots::{ServiceSlots, is_finished};
 use crate::facts::stack::{is_same_release, newest, services_of};
 
+/// Whether the command deploys this service.
 fn is_named(stack: &StackSpec, service: &str) -> bool {
     stack.services.iter().any(|it| it.spec.annotations.name == service)
 }
@@ -28,10 +29,10 @@ pub(super) fn check_shared_payloads(
 ) -> Result<(), DeployError> {
     let present = services_of(view, &stack.name);
     let staying = objects.iter().filter(|it| it.spec.is_some() && !is_named(stack, &it.name));
-    let others = Vec::from_iter(staying.filter_map(|it| present.get(it.name.as_str())));
+    let unnamed = Vec::from_iter(staying.filter_map(|object| present.get(object.name.as_str())));
     for VersionChange { name, after, .. } in versions {
-        let users = others.iter().filter(|it| it.needs_version(name, *after));
-        let users = Vec::from_iter(users.map(|it| it.spec.annotations.name.as_str())).join(", ");
+        let affected = unnamed.iter().filter(|service| service.needs_version(name, *after));
+        let users = Vec::from_iter(affected.map(|it| it.spec.annotations.name.as_str())).join(", ");
         if !users.is_empty() {
             let object = format!("{} {name}", after.kind());
             let reason = DeployConflict::SharedVersion { users };

@@ -21,25 +21,31 @@ use super::restore::may_have_damaged_data;
 /// Refuses if all completed revisions have the present specs.
 pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployment>, NoTarget> {
     let Some((last, earlier)) = all.split_last() else { return Ok(None) };
-    let has_completed = |it: &Deployment| it.status.state == DeploymentState::Completed;
+    let Some(last_completed) = earlier.iter().copied().rfind(|it| has_completed(it)) else {
+        return Ok(None);
+    };
+    // The managers have already taken the stack back to that revision.
+    if is_undone(last) {
+        return Ok(Some(last_completed));
+    }
+    // Equal specs still differ in effect if a secret or config has got other data in between.
     let has_rotated_since = |revision: u64| {
         all.iter().any(|it| it.revision > revision && !it.versions.is_empty() && !is_undone(it))
     };
-    let mut completed = earlier.iter().rev().copied().filter(|it| has_completed(it));
-    let Some(newest) = completed.clone().next() else { return Ok(None) };
-    if is_undone(last) {
-        return Ok(Some(newest));
-    }
-    let differs = |earlier: &&Deployment| {
-        has_rotated_since(earlier.revision) || !has_same_specs(earlier, last)
-    };
-    if let Some(other) = completed.find(differs) {
-        return Ok(Some(other));
+    for candidate in earlier.iter().copied().rev().filter(|it| has_completed(it)) {
+        if has_rotated_since(candidate.revision) || !has_same_specs(candidate, last) {
+            return Ok(Some(candidate));
+        }
     }
     if has_completed(last) {
         return Err(NoTarget::AllIdentical { stack: last.stack().to_owned() });
     }
-    Ok(Some(newest))
+    // The last deployment hasn't completed, so it can be undone although its specs are the same.
+    Ok(Some(last_completed))
+}
+
+fn has_completed(deployment: &Deployment) -> bool {
+    deployment.status.state == DeploymentState::Completed
 }
 
 /// The revision that undoes a failed deployment; `None` if no earlier one has completed.
@@ -58,21 +64,27 @@ pub(crate) fn data_before_failure(view: &Snapshot, failed: &Deployment) -> Optio
     }
     let stack = failed.stack();
     let periods = view.volumes().filter(|it| it.stack == stack).filter_map(|it| it.history());
-    let period = periods.min().unwrap_or_default();
+    let shortest_history = periods.min().unwrap_or_default();
     let earlier = view.deployments_of(stack).filter(|it| it.revision < failed.revision);
-    let mut first = failed.revision;
+    let mut first_damaging = failed.revision;
     for deployment in Vec::from_iter(earlier).into_iter().rev() {
-        let has_point = view.at().since(deployment.meta.created_at) < period;
-        if !is_failed_release(deployment) || !has_point {
+        // The run of failed releases begins after this deployment.
+        if !is_failed_release(deployment) {
+            break;
+        }
+        // Its restore point has expired on at least one volume.
+        if view.at().since(deployment.meta.created_at) >= shortest_history {
             break;
         }
         if may_have_damaged_data(view, deployment) {
-            first = deployment.revision;
+            first_damaging = deployment.revision;
         }
     }
-    first.checked_sub(1).filter(|it| *it > 0)
+    // Revisions count from 1, so the first one has no predecessor.
+    if first_damaging > 1 { Some(first_damaging - 1) } else { None }
 }
 
+/// Whether a deploy to an existing stack has failed, with or without a rollback afterwards.
 pub(super) fn is_failed_release(deployment: &Deployment) -> bool {
     let has_failed = matches!(
         deployment.status.state,
@@ -81,24 +93,31 @@ pub(super) fn is_failed_release(deployment: &Deployment) -> bool {
     has_failed && !deployment.is_rollback && !deployment.is_first
 }
 
+/// Whether a rollback from `later` to `earlier` would leave every service as it is.
 fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {
-    let earlier = specs(earlier);
-    let later = specs(later);
-    earlier.keys().eq(later.keys())
-        && earlier
-            .values()
-            .zip(later.values())
-            .all(|((_, old), (entry, new))| is_same(old, entry, new))
+    let old_specs = specs(earlier);
+    let new_specs = specs(later);
+    if old_specs.len() != new_specs.len() {
+        return false;
+    }
+    new_specs.iter().all(|(name, (entry, new))| {
+        old_specs.get(name).is_some_and(|(_, old)| is_same(old, entry, new))
+    })
 }
 
 /// The specs that a rollback restores. It leaves jobs as they are.
 fn specs(deployment: &Deployment) -> BTreeMap<&str, (&DeployedService, &ServiceSpec)> {
-    let entries = deployment.services.iter().filter(|it| !it.is_one_shot(None));
-    entries.filter_map(|it| Some((it.name.as_str(), (it, it.spec.as_ref()?)))).collect()
+    let mut specs = BTreeMap::new();
+    for entry in deployment.services.iter().filter(|entry| !entry.is_one_shot(None)) {
+        if let Some(spec) = &entry.spec {
+            specs.insert(entry.name.as_str(), (entry, spec));
+        }
+    }
+    specs
 }
 
-/// Ignores what a rollback would keep: restarts, logins, scaling and rotations by hand. Also ignores a
-/// commit that has given the same image.
+/// Whether two specs are equal apart from what a rollback would keep: restarts, logins, scaling and rotations
+/// by hand. Also ignores a commit that has given the same image.
 fn is_same(old: &ServiceSpec, entry: &DeployedService, new: &ServiceSpec) -> bool {
     let mut old = old.clone();
     if entry.keeps_scale {

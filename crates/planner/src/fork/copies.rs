@@ -61,16 +61,17 @@ pub(super) fn check(
     Ok(copies)
 }
 
-/// A service would have run without isolation, and other stacks may use a volume or a network.
+/// The kind and name of any object that the stack has. A fork must begin without one:
+/// a service would have run without isolation, and other stacks may use a volume or a network.
 fn first_object(view: &Snapshot, stack: &str) -> Option<String> {
-    let services =
-        view.services_in(stack).map(|it| format!("service {}", it.spec.annotations.name));
-    let volumes = view.volumes().filter(|it| it.stack == stack);
-    let networks = view.networks().map(|it| &it.spec.annotations).filter(|it| it.stack() == stack);
-    services
-        .chain(volumes.map(|it| format!("volume {}", it.name())))
-        .chain(networks.map(|it| format!("network {}", it.name)))
-        .next()
+    if let Some(service) = view.services_in(stack).next() {
+        return Some(format!("service {}", service.spec.annotations.name));
+    }
+    if let Some(volume) = view.volumes().find(|volume| volume.stack == stack) {
+        return Some(format!("volume {}", volume.name()));
+    }
+    let network = view.networks().find(|network| network.spec.annotations.stack() == stack)?;
+    Some(format!("network {}", network.spec.annotations.name))
 }
 
 /// Starts the copies. `view` already has the fork's services.
@@ -99,16 +100,17 @@ pub(crate) fn start(
     start_restore(view, &restore, &copies, now)
 }
 
-/// The `original` may have been removed since its snapshot.
+/// The fork's volume for the copy of the volume `original_name`.
 fn new_volume(
     view: &Snapshot,
     id: VolumeId,
     stack: &str,
     request: &ForkRequest,
-    original: &str,
+    original_name: &str,
 ) -> Volume {
-    let name = Names { fork: stack, source: &request.fork.source }.in_fork(original);
-    let original = view.volume_by_name(original);
+    let name = Names { fork: stack, source: &request.fork.source }.in_fork(original_name);
+    // The original may have been removed since its snapshot. The copy then gets the defaults.
+    let original = view.volume_by_name(original_name);
     let mut labels = BTreeMap::new();
     request.fork.mark(&mut labels);
     if original.is_some_and(|it| it.policy().is_shared) {

@@ -39,7 +39,9 @@ pub(crate) fn rewrite_stack(
 ) -> Result<Notices, ForkRefusal> {
     let requested = stack.data_from.as_ref().map(|it| &it.fork);
     let Some(fork) = requested.or_else(|| view.fork_of(&stack.name)).cloned() else {
-        stack.services.iter().try_for_each(|it| refuse_record(&it.spec))?;
+        for service in &stack.services {
+            refuse_fork_label(&service.spec)?;
+        }
         return Ok(Notices::default());
     };
     let name = stack.name.clone();
@@ -48,11 +50,18 @@ pub(crate) fn rewrite_stack(
         rewrite.volumes = copies::check(view, &name, request)?;
     }
     rewrite.external_volumes = std::mem::take(&mut stack.external_volumes);
-    stack.networks.iter_mut().for_each(|it| rewrite.network(it));
-    if !stack.services.iter().any(|it| it.spec.task.has_fixed_address()) {
-        stack.networks.iter_mut().for_each(|it| rewrite.subnet(it));
+    for network in &mut stack.networks {
+        rewrite.network(network);
     }
-    stack.services.iter_mut().try_for_each(|it| rewrite.service(&mut it.spec))?;
+    // A fixed address needs the subnet that the files name.
+    if !stack.services.iter().any(|service| service.spec.task.has_fixed_address()) {
+        for network in &mut stack.networks {
+            rewrite.subnet(network);
+        }
+    }
+    for service in &mut stack.services {
+        rewrite.service(&mut service.spec)?;
+    }
     rewrite.warnings.extend(payloads::rewrite(view, caller, rewrite.names, stack));
     Ok(rewrite.warnings)
 }
@@ -64,17 +73,20 @@ pub(crate) fn rewrite_service(
 ) -> Result<Notices, ForkRefusal> {
     let stack = spec.annotations.labels.get(NAMESPACE_LABEL).cloned().unwrap_or_default();
     let Some(fork) = view.fork_of(&stack) else {
-        return refuse_record(spec).map(|()| Notices::default());
+        refuse_fork_label(spec)?;
+        return Ok(Notices::default());
     };
     let mut rewrite = Rewrite::new(view, &stack, fork);
     rewrite.service(spec)?;
     Ok(rewrite.warnings)
 }
 
-fn refuse_record(spec: &ServiceSpec) -> Result<(), ForkRefusal> {
+/// Refuses a service outside of a fork that has the fork label, on itself or on a volume.
+fn refuse_fork_label(spec: &ServiceSpec) -> Result<(), ForkRefusal> {
     let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    let of_volumes = mounts.filter_map(|it| it.volume.as_ref()).map(|it| &it.labels);
-    if of_volumes.chain([&spec.annotations.labels]).any(|it| it.contains_key(SOURCE_LABEL)) {
+    let mut volumes = mounts.filter_map(|mount| mount.volume.as_ref());
+    let marks_volume = volumes.any(|volume| volume.labels.contains_key(SOURCE_LABEL));
+    if marks_volume || spec.annotations.labels.contains_key(SOURCE_LABEL) {
         return Err(ForkRefusal::RecordOutsideFork { service: spec.annotations.name.to_owned() });
     }
     Ok(())
@@ -104,6 +116,7 @@ impl<'a> Rewrite<'a> {
         }
     }
 
+    /// Gives a network its name in the fork. An external network becomes one of the fork's own.
     fn network(&mut self, network: &mut StackNetwork) {
         let annotations = &mut network.spec.annotations;
         if std::mem::take(&mut network.is_external) {
@@ -116,7 +129,7 @@ impl<'a> Rewrite<'a> {
         NameRule::Dns.relax(annotations);
     }
 
-    /// The source has the subnet that the files name.
+    /// Drops the subnet that the files name, because the source uses it. A macvlan network keeps its subnet.
     fn subnet(&mut self, network: &mut StackNetwork) {
         if !network.spec.is_macvlan() && network.spec.ipam.take().is_some() {
             self.warnings.push(Notice::about(&network.spec.annotations.name, |name| {
@@ -125,6 +138,8 @@ impl<'a> Rewrite<'a> {
         }
     }
 
+    /// Marks a service as part of the fork, drops the ports and names that the source has, and makes it mount
+    /// the fork's volumes.
     fn service(&mut self, spec: &mut ServiceSpec) -> Result<(), ForkRefusal> {
         let name = &spec.annotations.name;
         let labels = &mut spec.annotations.labels;
@@ -140,43 +155,62 @@ impl<'a> Rewrite<'a> {
                 format!("a fork runs no schedules: start the job with `swarm service run {name}`")
             }));
         }
-        let original = self.names.in_source(name);
+        let name_in_source = self.names.in_source(name);
         spec.endpoint.ports.clear();
         labels.retain(|key, _| !claims_name(key));
         self.fork.mark(labels);
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
         container.labels.retain(|key, _| !claims_name(key));
-        // A volume with options keeps its name for the refusal that follows.
-        let is_managed = |it: &&mut Mount| it.kind == MountKind::Volume && !is_unmanaged(it);
-        container.mounts.iter_mut().filter(is_managed).try_for_each(|it| self.mount(it, &original))
+        for mount in &mut container.mounts {
+            // A volume with options keeps its name for the refusal that follows.
+            if mount.kind == MountKind::Volume && !is_unmanaged(mount) {
+                self.mount(mount, &name_in_source)?;
+            }
+        }
+        Ok(())
     }
 
+    /// Makes a mount use the fork's volume, without the options that would copy it elsewhere.
+    ///
     /// `service` is the service's name in the source, after which the copied volume may be named.
     fn mount(&mut self, mount: &mut Mount, service: &str) -> Result<(), ForkRefusal> {
         if let Some(options) = &mut mount.volume {
             options.labels.retain(|key, _| !is_copy_option(key) && key != SOURCE_LABEL);
         }
+        // An anonymous volume has no name to translate.
         if mount.source.is_empty() {
             return Ok(());
         }
-        let written = mount.source.replace(SERVICE_NAME, service);
-        let own = self.names.in_fork(&written);
-        let is_fixed = own != written || self.external_volumes.contains(&written);
-        // Another placeholder would expand to a name that no copy has.
-        let has_copy = !own.replace(SLOT, "").contains(PLACEHOLDER)
-            && self.volumes.iter().any(|it| may_name(&own, it));
-        if is_fixed && !has_copy {
+        let requested = mount.source.replace(SERVICE_NAME, service);
+        let in_fork = self.names.in_fork(&requested);
+        // The name is fixed or external, so it isn't derived from the stack's name.
+        let needs_copy = in_fork != requested || self.external_volumes.contains(&requested);
+        if needs_copy && !self.has_copy(&in_fork) {
             return Err(ForkRefusal::NoCopy {
-                volume: written,
+                volume: requested,
                 origin: self.fork.source.to_owned(),
             });
         }
-        let first = self.mounted.entry(own.clone()).or_insert_with(|| written.clone());
-        if *first != written {
-            return Err(ForkRefusal::NameClash { volume: first.clone(), other: written });
+        let first_requested =
+            self.mounted.entry(in_fork.clone()).or_insert_with(|| requested.clone());
+        // Two volumes of the files would become the same one in the fork.
+        if *first_requested != requested {
+            return Err(ForkRefusal::NameClash {
+                volume: first_requested.clone(),
+                other: requested,
+            });
         }
-        mount.source = own;
+        mount.source = in_fork;
         Ok(())
+    }
+
+    /// Whether the fork has a volume of that name, which may contain the slot placeholder.
+    fn has_copy(&self, name: &str) -> bool {
+        // Another placeholder would expand to a name that no copy has.
+        if name.replace(SLOT, "").contains(PLACEHOLDER) {
+            return false;
+        }
+        self.volumes.iter().any(|volume| may_name(name, volume))
     }
 }
 

@@ -27,6 +27,7 @@ impl Names<'_> {
         }
     }
 
+    /// Whether the name already is one of the fork's. If both stacks' names fit, the longer one wins.
     fn is_own(self, name: &str) -> bool {
         has_stack_prefix(name, self.fork) && !has_better_claim(name, self.source, self.fork)
     }

@@ -70,6 +70,8 @@ struct Payloads<'a> {
 }
 
 impl Payloads<'_> {
+    /// Renames the objects that the files have `defined`, and makes the services' `references` follow. `stored`
+    /// has all secrets of the cluster, or all configs.
     fn rewrite<S: PayloadSpec>(
         &mut self,
         stored: &[Version<'_, S>],
@@ -79,7 +81,7 @@ impl Payloads<'_> {
         let mut renamed = BTreeMap::new();
         for spec in defined.iter_mut() {
             let written = spec.annotations().name.clone();
-            self.compare(stored, &self.names.in_source(&written), spec);
+            self.warn_if_other_value(stored, &self.names.in_source(&written), spec);
             spec.annotations_mut().name = self.names.in_fork(&written);
             spec.annotations_mut()
                 .labels
@@ -102,34 +104,48 @@ impl Payloads<'_> {
         written: &str,
         defined: &mut Vec<S>,
     ) -> String {
-        let own = self.names.in_fork(written);
-        if let Some(present) = holder(stored, &own) {
-            let annotations = present.spec.annotations();
-            let is_own = annotations.stack() == self.names.fork;
-            if is_own && !annotations.fields.outlives_stack {
-                defined.push(present.spec.clone());
+        let name_in_fork = self.names.in_fork(written);
+        if let Some(existing) = holder(stored, &name_in_fork) {
+            let annotations = existing.spec.annotations();
+            // The fork has its object already, from an earlier deploy or from a user.
+            if annotations.stack() == self.names.fork {
+                if !annotations.fields.outlives_stack {
+                    defined.push(existing.spec.clone());
+                }
+                return name_in_fork;
             }
-            if is_own || own == written {
-                return own;
+            // The files name exactly this object.
+            if name_in_fork == written {
+                return name_in_fork;
             }
         }
         let original = self.names.in_source(written);
-        let Some(present) = holder(stored, &original) else { return written.to_owned() };
-        let version = self.version_of_data(stored, &original).unwrap_or(present);
-        // The check of the write refuses a reference to an object that the caller may not read.
-        if version.object.stack() != self.names.source || !self.may_read(version) {
-            self.compare(stored, &original, present.spec);
+        // There is nothing to copy, so the reference stays as it is.
+        let Some(current) = holder(stored, &original) else { return written.to_owned() };
+        let version = self.version_of_data(stored, &original).unwrap_or(current);
+        // Only an object of the source that the caller may read is copied. The check of the write refuses a
+        // reference to one that the caller may not read.
+        let may_copy = version.object.stack() == self.names.source && self.may_read(version);
+        if !may_copy {
+            self.warn_if_other_value(stored, &original, current.spec);
             return original;
         }
-        self.compare(stored, &original, version.spec);
-        let mut copy = version.spec.clone();
-        let labels = [(NAMESPACE_LABEL, self.names.fork), (SOURCE_LABEL, self.names.source)];
-        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        self.warn_if_other_value(stored, &original, version.spec);
+        defined.push(self.copy(version.spec, &name_in_fork));
+        name_in_fork
+    }
+
+    /// A copy that belongs to the fork, without the labels of the `original`.
+    fn copy<S: PayloadSpec>(&self, original: &S, name: &str) -> S {
+        let labels = BTreeMap::from([
+            (NAMESPACE_LABEL.to_owned(), self.names.fork.to_owned()),
+            (SOURCE_LABEL.to_owned(), self.names.source.to_owned()),
+        ]);
+        let mut copy = original.clone();
         *copy.annotations_mut() =
-            Annotations { name: own.clone(), labels, ..Annotations::default() };
+            Annotations { name: name.to_owned(), labels, ..Annotations::default() };
         NameRule::File.relax(copy.annotations_mut());
-        defined.push(copy);
-        own
+        copy
     }
 
     /// The version that had the name at the time of the data; `None` if it is gone.
@@ -141,17 +157,29 @@ impl Payloads<'_> {
         let taken_at = self.taken_at?;
         let versions = stored.iter().filter(|it| it.spec.annotations().had_name(name));
         let old_enough = versions.filter(|it| it.created_at <= taken_at);
+        // The current version wins if it existed then. Otherwise the newest of the older ones does.
         old_enough.max_by_key(|it| (it.spec.annotations().name == name, it.created_at))
     }
 
     /// Warns if a new fork gets another secret than its data had. That tells the caller whether a guess is
     /// right, so it needs the right to read the secret.
-    fn compare<S: PayloadSpec>(&mut self, stored: &[Version<'_, S>], original: &str, used: &S) {
+    fn warn_if_other_value<S: PayloadSpec>(
+        &mut self,
+        stored: &[Version<'_, S>],
+        original: &str,
+        used: &S,
+    ) {
+        // The fork exists already.
+        if self.taken_at.is_none() {
+            return;
+        }
         let version = self.version_of_data(stored, original);
+        if version.is_some_and(|version| version.spec.has_content_of(used)) {
+            return;
+        }
+        // If the version of the data is gone, the current one decides who may be told.
         let Some(known) = version.or_else(|| holder(stored, original)) else { return };
-        let differs =
-            self.taken_at.is_some() && version.is_none_or(|it| !it.spec.has_content_of(used));
-        if differs && matches!(known.object, Object::Secret(_)) && self.may_read(known) {
+        if matches!(known.object, Object::Secret(_)) && self.may_read(known) {
             self.warnings.push(Notice::about(original, |name| {
                 format!(
                     "the fork gets another value for secret {name} than its data had: a database still \
@@ -166,6 +194,7 @@ impl Payloads<'_> {
     }
 }
 
+/// The version that has the name now.
 fn holder<'s, 'v, S: PayloadSpec>(
     stored: &'s [Version<'v, S>],
     name: &str,

@@ -26,9 +26,9 @@ impl<'v> Step<'v> {
         }
         let limit = self.deployment.progress_deadline.saturating_add(self.longest_pause());
         let since = self.status.progressed_at.max(self.deployment.meta.created_at);
-        let at = since.after(limit).max(self.watched_until);
-        if at > self.now {
-            self.wake = self.wake.min(at);
+        let due_at = since.after(limit).max(self.watched_until);
+        if due_at > self.now {
+            self.wake = self.wake.min(due_at);
             return;
         }
         let deadline = self.deployment.progress_deadline;
@@ -62,25 +62,28 @@ impl<'v> Step<'v> {
             }
         }
         // A long backup of a member fails neither its service nor the dependent services.
-        let is_copied = |service: &Service| {
-            blocked_update(view, service, now).is_some_and(|it| it.outlook == Outlook::Copying)
+        let waits_for_copy = |service: &Service| {
+            blocked_update(view, service, now).is_some_and(|over| over.outlook == Outlook::Copying)
         };
-        let has_copy = late.iter().any(|(_, service)| is_copied(service));
-        if has_copy {
+        let is_copy_running = late.iter().any(|(_, service)| waits_for_copy(service));
+        if is_copy_running {
             self.status.progressed_at = now;
             self.wake = self.wake.min(now.after(limit));
         }
-        let waits =
-            |service: &Service| unmet_dependency(view, service).is_some() || is_copied(service);
-        let others_have_time = has_copy || !in_time.is_empty();
+        let is_held_back = |service: &Service| {
+            unmet_dependency(view, service).is_some() || waits_for_copy(service)
+        };
+        let others_have_time = is_copy_running || !in_time.is_empty();
         // Every service waits for another one, so all of them share the blame.
-        if !others_have_time && late.iter().all(|(_, service)| waits(service)) {
+        if !others_have_time && late.iter().all(|(_, service)| is_held_back(service)) {
             return late;
         }
+        // A sidecar is excused only while its primary may still have time.
+        let waits_for_primary =
+            |service: &Service| others_have_time && has_yet_to_follow(view, service);
         let mut overdue = Vec::new();
         for (position, service) in late {
-            // A sidecar is excused only while its primary may still have time.
-            if waits(service) || others_have_time && has_yet_to_follow(view, service) {
+            if is_held_back(service) || waits_for_primary(service) {
                 self.pending.push((position, service));
             } else {
                 overdue.push((position, service));
@@ -93,27 +96,28 @@ impl<'v> Step<'v> {
     /// The time that the service's spec grants to the start of a task, and to the restarts so far.
     fn granted_time(&self, service: &'v Service) -> Duration {
         let health = self.health(service);
-        let restarts = health.slots.all.iter().map(|slot| health.failures_in(slot)).max();
-        let restarts = u32::try_from(restarts.unwrap_or(0)).unwrap_or(u32::MAX);
-        let delays = service.spec.task.restart.delay.saturating_mul(restarts);
-        health.slots.granted_start_time().saturating_add(delays)
+        let most_failures = health.slots.all.iter().map(|slot| health.failures_in(slot)).max();
+        let restarts = u32::try_from(most_failures.unwrap_or(0)).unwrap_or(u32::MAX);
+        let restart_delays = service.spec.task.restart.delay.saturating_mul(restarts);
+        health.slots.granted_start_time().saturating_add(restart_delays)
     }
 
     /// The drain of a service that this deployment has removed. It may hold the volume or the port that a
     /// task without a node needs.
     pub(super) fn pruned_drain(&self, health: &Health<'v>) -> Option<Drain<'v>> {
         let view = self.view;
-        let removes = self.deployment.entries().any(|(entry, _)| {
+        // A rollback removes the services that the deployment had created.
+        let removes_service = self.deployment.entries().any(|(entry, _)| {
             if self.rolls_back() { entry.before.is_none() } else { entry.spec.is_none() }
         });
         let is_unplaced = |task: &Task| task.wanted() && task.status.state < TaskState::Assigned;
-        if !removes || !health.slots.any_fresh(is_unplaced) {
+        if !removes_service || !health.slots.any_fresh(is_unplaced) {
             return None;
         }
-        let left = view.tasks().map(AsRef::as_ref).filter(|task: &&Task| {
+        let tasks_of_removed = view.tasks().map(AsRef::as_ref).filter(|task: &&Task| {
             task.template.service_annotations.stack() == self.deployment.stack()
                 && task.service().is_some_and(|id| view.service(&id).is_none())
         });
-        Drain::current(view, left, self.now)
+        Drain::current(view, tasks_of_removed, self.now)
     }
 }

@@ -23,35 +23,42 @@ impl Step<'_> {
             return false;
         }
         let stack = self.deployment.stack();
-        let Some(job) = self.status.services.iter_mut().max_by_key(|it| it.completed_at) else {
+        let statuses = self.status.services.iter_mut();
+        let Some(last_job) = statuses.max_by_key(|status| status.completed_at) else {
             return false;
         };
-        let Some(completed_at) = job.completed_at else {
+        // The release has run no job.
+        let Some(completed_at) = last_job.completed_at else {
             return false;
         };
-        let lagging = view
+        let lagging: Vec<_> = view
             .volumes()
-            .filter(|it| lags(it, completed_at) && stacks_of(view, it).contains(stack));
-        let lagging = Vec::from_iter(lagging);
+            .filter(|volume| lags(volume, completed_at) && stacks_of(view, volume).contains(stack))
+            .collect();
         let deadline = completed_at.after(MAX_WAIT);
-        if self.now < deadline && lagging.iter().any(|it| !has_failed_since(it, completed_at)) {
+        // The release doesn't wait for a volume whose round has failed.
+        let may_catch_up = lagging.iter().any(|volume| !has_failed_since(volume, completed_at));
+        if self.now < deadline && may_catch_up {
             self.wake = self.wake.min(deadline);
             // A task that is replaced meanwhile gets the whole progress deadline.
             self.status.progressed_at = self.status.progressed_at.max(deadline);
             return true;
         }
-        job.lagging_volumes = lagging.iter().map(|it| it.name().to_owned()).collect();
+        last_job.lagging_volumes = lagging.iter().map(|volume| volume.name().to_owned()).collect();
         false
     }
 }
 
 /// Whether a failover could get data from before `at`. A volume without a standby copy cannot fail over.
 fn lags(volume: &Volume, at: ClusterTime) -> bool {
-    let recorded = volume.activity.standby.as_ref().map(|it| it.round_started_at);
-    let running = volume.activity.standby_round.as_ref().map(|it| it.started_at);
-    volume.policy().standby.is_some() && recorded.or(running).is_some_and(|it| it < at)
+    let last_round = volume.activity.standby.as_ref().map(|copy| copy.round_started_at);
+    let running_round = volume.activity.standby_round.as_ref().map(|round| round.started_at);
+    // Until the first round has ended, the running one counts.
+    let data_from = last_round.or(running_round);
+    volume.policy().standby.is_some() && data_from.is_some_and(|started_at| started_at < at)
 }
 
+/// Whether the volume's last standby round has failed, at `at` or later.
 fn has_failed_since(volume: &Volume, at: ClusterTime) -> bool {
     let outcome = volume.activity.outcome(OperationKind::Standby);
     outcome.is_some_and(|it| it.fault.is_some() && it.ended_at >= at)
