@@ -38,8 +38,13 @@ impl Constraints {
 
     /// The first constraint that the node does not satisfy, in the user's words.
     pub(crate) fn broken_by(&self, node: &Node) -> Option<&str> {
-        let holds = |read: &&Read| read.constraint.as_ref().is_some_and(|it| holds(it, node));
-        self.0.iter().find(|read| !holds(read)).map(|read| read.text.as_str())
+        for Read { text, constraint } in &self.0 {
+            let is_met = constraint.as_ref().is_some_and(|constraint| holds(constraint, node));
+            if !is_met {
+                return Some(text.as_str());
+            }
+        }
+        None
     }
 }
 
@@ -48,6 +53,7 @@ pub(crate) fn met(constraints: &[String], node: &Node) -> bool {
     Constraints::read(constraints).met_by(node)
 }
 
+/// Whether the node satisfies the constraint, or waives it with its label.
 fn holds(constraint: &Constraint, node: &Node) -> bool {
     let waived = &node.spec.annotations.fields.waived_constraints;
     if !waived.is_empty() && waived.contains(&constraint.to_string()) {
@@ -64,7 +70,11 @@ fn holds(constraint: &Constraint, node: &Node) -> bool {
         Key::EngineLabel(name) => label(&node.description.engine_labels, name),
         Key::Unknown(_) => return false,
     };
-    found.eq_ignore_ascii_case(&constraint.value) == (constraint.op == Op::Eq)
+    let is_same = found.eq_ignore_ascii_case(&constraint.value);
+    match constraint.op {
+        Op::Eq => is_same,
+        Op::Ne => !is_same,
+    }
 }
 
 /// If several nodes report the same host name, `==` only selects the rightful owner, but `!=`
@@ -77,12 +87,15 @@ fn hostname_holds(constraint: &Constraint, node: &Node) -> bool {
     }
 }
 
-/// A node with an unknown address is in no subnet.
-fn address_holds(constraint: &Constraint, found: &str) -> bool {
-    let Ok(wanted) = constraint.value.parse::<IpNetwork>() else { return false };
-    let found = found.parse::<IpAddr>().map(|address| address.to_canonical());
-    let inside = found.is_ok_and(|address| wanted.contains(address));
-    inside == (constraint.op == Op::Eq)
+/// Evaluates `node.ip`, whose value is an address or a subnet. A node with an unknown address is in no subnet.
+fn address_holds(constraint: &Constraint, node_address: &str) -> bool {
+    let Ok(subnet) = constraint.value.parse::<IpNetwork>() else { return false };
+    let is_inside =
+        node_address.parse::<IpAddr>().is_ok_and(|address| subnet.contains(address.to_canonical()));
+    match constraint.op {
+        Op::Eq => is_inside,
+        Op::Ne => !is_inside,
+    }
 }
 
 /// The value of a label; empty when it is missing.
@@ -98,16 +111,21 @@ pub(crate) fn has_node(view: &Snapshot, spec: &TaskSpec) -> bool {
 
 /// Names the constraints that exclude all nodes; `None` if a node satisfies them.
 pub(crate) fn unmet_constraints(view: &Snapshot, spec: &TaskSpec) -> Option<String> {
-    let is_met = |texts: &[String]| {
+    let has_matching_node = |texts: &[String]| {
         let constraints = Constraints::read(texts);
         view.nodes().any(|node| constraints.met_by(node))
     };
     let all = &spec.placement.constraints;
-    match all.iter().find(|text| !is_met(std::slice::from_ref(text))) {
-        Some(text) => Some(format!("no node satisfies the constraint {text}")),
-        None if is_met(all) => None,
-        None => Some(format!("no node satisfies all constraints: {}", all.join(", "))),
+    for text in all {
+        if !has_matching_node(std::slice::from_ref(text)) {
+            return Some(format!("no node satisfies the constraint {text}"));
+        }
     }
+    if has_matching_node(all) {
+        return None;
+    }
+    // Each constraint has a node, but no node has them all.
+    Some(format!("no node satisfies all constraints: {}", all.join(", ")))
 }
 
 #[cfg(test)]

@@ -23,36 +23,68 @@ pub(crate) fn runs_schedule(view: &Snapshot, service: &Annotations) -> bool {
 /// Why the service's task must not start; always `None` if it isn't isolated.
 pub(crate) fn breach(view: &Snapshot, service: &Annotations, task: &TaskSpec) -> Option<Breach> {
     let isolation = Isolation::of(service, view.is_drill())?;
+    // Only a container can reach anything.
     task.container()?;
-    let former = view.cluster().map_or(&[][..], |it| &it.former_unmanaged_volumes);
-    let volume = task.volume_sources().find(|source| {
-        former.iter().any(|name| may_name(source, name)) || was_created_with_options(view, source)
-    });
-    let macvlan = networks(view, task).find(|it| it.spec.is_macvlan());
-    let way_out = WayOut::of_spec(task)
-        .or_else(|| macvlan.map(|it| WayOut::Macvlan(it.spec.annotations.name.clone())))
-        .or_else(|| volume.map(|it| WayOut::Volume(it.to_owned())));
-    way_out.map(|it| isolation.forbids(it)).or_else(|| crossing(view, service, task))
+    match way_out(view, task) {
+        Some(way_out) => Some(isolation.forbids(way_out)),
+        None => crossing(view, service, task),
+    }
+}
+
+/// How the task could reach something outside the cluster: by its spec, a network or a volume.
+fn way_out(view: &Snapshot, task: &TaskSpec) -> Option<WayOut> {
+    if let Some(way_out) = WayOut::of_spec(task) {
+        return Some(way_out);
+    }
+    if let Some(macvlan) = networks(view, task).find(|network| network.spec.is_macvlan()) {
+        return Some(WayOut::Macvlan(macvlan.spec.annotations.name.clone()));
+    }
+    // A volume with options may be on an NFS server. A drill remembers those of the original's nodes.
+    let former_volumes =
+        view.cluster().map_or(&[][..], |cluster| &cluster.former_unmanaged_volumes);
+    for source in task.volume_sources() {
+        let had_options = former_volumes.iter().any(|name| may_name(source, name));
+        if had_options || was_created_with_options(view, source) {
+            return Some(WayOut::Volume(source.to_owned()));
+        }
+    }
+    None
 }
 
 /// An object by which a fork's service would reach another stack, or another service would reach a fork.
 pub(crate) fn crossing(view: &Snapshot, service: &Annotations, task: &TaskSpec) -> Option<Breach> {
-    let networks = networks(view, task).map(|it| ("network", &it.spec.annotations));
-    let primary = task.primary().and_then(|name| view.service_by_name(name));
-    let joined = networks.chain(primary.map(|it| ("service", &it.spec.annotations)));
-    let joined = joined.map(|(kind, it)| (kind, it.name.as_str(), it.stack()));
-    let volumes = task.volume_sources().flat_map(|source| {
+    let crosses_to = |stack: &str| {
+        stack != service.stack() && (service.fields.fork.is_some() || view.fork_of(stack).is_some())
+    };
+    let shared = |kind: &'static str, name: &str| {
+        Isolation::Fork.forbids(WayOut::Shared { kind, name: name.to_owned() })
+    };
+    for network in networks(view, task) {
+        if crosses_to(network.spec.annotations.stack()) {
+            return Some(shared("network", &network.spec.annotations.name));
+        }
+    }
+    if let Some(primary) = task.primary().and_then(|name| view.service_by_name(name))
+        && crosses_to(primary.spec.annotations.stack())
+    {
+        return Some(shared("service", &primary.spec.annotations.name));
+    }
+    for source in task.volume_sources() {
         let prefix = source.split(PLACEHOLDER).next().unwrap_or_default();
-        view.volumes_with_prefix(prefix).take_while(move |it| may_name(source, it.name()))
-    });
-    let mut used = joined.chain(volumes.map(|it| ("volume", it.name(), it.stack.as_str())));
-    let (kind, name, _) = used.find(|(_, _, owner)| {
-        *owner != service.stack()
-            && (service.fields.fork.is_some() || view.fork_of(owner).is_some())
-    })?;
-    Some(Isolation::Fork.forbids(WayOut::Shared { kind, name: name.to_owned() }))
+        for volume in view.volumes_with_prefix(prefix) {
+            // The volumes are sorted by name, so those that the source may name come first.
+            if !may_name(source, volume.name()) {
+                break;
+            }
+            if crosses_to(volume.stack.as_str()) {
+                return Some(shared("volume", volume.name()));
+            }
+        }
+    }
+    None
 }
 
+/// The cluster's networks that the task joins.
 fn networks<'a>(view: &'a Snapshot, task: &'a TaskSpec) -> impl Iterator<Item = &'a Network> {
     task.networks.iter().filter_map(|it| match &it.target {
         NetworkTarget::Network(id) => view.network(id).map(|network| &**network),
@@ -73,12 +105,14 @@ pub(crate) fn skipped_in_drill(view: &Snapshot, spec: &ServiceSpec) -> Option<No
     if !view.is_drill() {
         return None;
     }
-    let breach_of = |it: &ServiceSpec| breach(view, &it.annotations, &it.task);
-    let why = breach_of(spec).map(|it| it.to_string()).or_else(|| {
-        let mut primaries = sidecars::chain(view, spec).into_iter();
-        let primary = primaries.find(|it| breach_of(&it.spec).is_some())?;
-        Some(format!("a drill does not start its primary {}", primary.spec.annotations.name))
-    })?;
+    let breach_of = |spec: &ServiceSpec| breach(view, &spec.annotations, &spec.task);
+    let why = if let Some(own) = breach_of(spec) {
+        own.to_string()
+    } else {
+        let primaries = sidecars::chain(view, spec);
+        let skipped = primaries.iter().find(|primary| breach_of(&primary.spec).is_some())?;
+        format!("a drill does not start its primary {}", skipped.spec.annotations.name)
+    };
     Some(Notice::about(&spec.annotations.name, |name| {
         format!("service {name} is not started: {why}")
     }))

@@ -7,7 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::{Service, ServiceId};
+use swarm_types::{Service, ServiceId, Task};
 
 /// The metadata of the image in a current, earlier or planned spec of a service. If no manager could
 /// read the image, this is what a node has reported for a task with that image.
@@ -17,11 +17,12 @@ pub(crate) fn known_image<'a>(
     spec: &'a TaskSpec,
 ) -> Option<&'a ImageMetadata> {
     let container = spec.container()?;
-    container.image_metadata().or_else(|| {
-        view.tasks_of_service(&service)
-            .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
-            .find_map(|task| task.image_metadata())
-    })
+    if let Some(metadata) = container.image_metadata() {
+        return Some(metadata);
+    }
+    view.tasks_of_service(&service)
+        .filter(|task| has_image(task, &container.image))
+        .find_map(|task| task.image_metadata())
 }
 
 /// False only if the image certainly has no `VOLUME` at this path. A bare tag may move at any time, and
@@ -34,11 +35,11 @@ pub(crate) fn may_declare(
 ) -> bool {
     let Some(container) = spec.container().filter(|it| it.is_pinned()) else { return true };
     let Some(image) = known_image(view, service, spec) else { return true };
-    if lists(image, path) || is_cut(image, path) {
+    if lists(image, path) || would_be_truncated(image, path) {
         return true;
     }
     view.tasks_of_service(&service)
-        .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
+        .filter(|task| has_image(task, &container.image))
         .any(|task| task.image_metadata().is_some_and(|reported| lists(reported, path)))
 }
 
@@ -53,12 +54,17 @@ pub(crate) fn is_paused_unread(view: &Snapshot, service: &Service) -> bool {
         && known_image(view, service.id, &service.spec.task).is_none()
 }
 
+fn has_image(task: &Task, image: &str) -> bool {
+    task.spec().container().is_some_and(|container| container.image == image)
+}
+
+/// Whether the record has a `VOLUME` at this path.
 fn lists(image: &ImageMetadata, path: &str) -> bool {
     image.volumes.iter().any(|it| Path::new(it) == Path::new(path))
 }
 
 /// Whether the size limits would have removed this path from the record.
-fn is_cut(image: &ImageMetadata, path: &str) -> bool {
+fn would_be_truncated(image: &ImageMetadata, path: &str) -> bool {
     let mut extended = image.clone();
     extended.volumes.push(path.to_owned());
     !lists(&extended.normalized(), path)

@@ -93,7 +93,8 @@ impl<'s> Mounter<'s> {
         self.tracked(slot, |_| true)
     }
 
-    /// The same for one volume. It copies no labels of other mounts.
+    /// The mounts of one tracked volume in a slot. Cheaper than [`Self::of_spec_in`], as it copies no labels
+    /// of other mounts.
     pub(crate) fn mounts_of(&self, volume: &str, slot: u64) -> Vec<TrackedMount> {
         self.tracked(slot, |name| name == volume)
     }
@@ -110,26 +111,29 @@ impl<'s> Mounter<'s> {
             || self.inherited(view, slot).iter().any(|it| it.name == volume)
     }
 
+    /// The tracked volumes that the spec mounts in a slot, if `is_wanted` accepts their names.
     fn tracked(&self, slot: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<TrackedMount> {
-        let tracked = |mount: &Mount| {
-            let name = self.tracked_name(mount, slot)?;
+        let mut tracked = Vec::new();
+        for mount in self.volume_mounts() {
+            let Some(name) = self.tracked_name(mount, slot) else { continue };
             if !is_wanted(&name) || is_unmanaged(mount) {
-                return None;
+                continue;
             }
-            // The node rejects the task with the reason.
+            // The node rejects a task with an invalid name, and gives the reason.
             if !is_volume_name(&name) {
-                return None;
+                continue;
             }
-            Some(TrackedMount {
+            let options = mount.volume.as_ref();
+            tracked.push(TrackedMount {
                 name,
                 target: mount.target.clone(),
                 is_anonymous: mount.source.is_empty(),
                 read_only: mount.read_only,
-                labels: mount.volume.as_ref().map(|it| it.labels.clone()).unwrap_or_default(),
-                fields: mount.volume.as_ref().map(|it| it.fields.clone()).unwrap_or_default(),
-            })
-        };
-        self.volume_mounts().filter_map(tracked).collect()
+                labels: options.map(|options| options.labels.clone()).unwrap_or_default(),
+                fields: options.map(|options| options.fields.clone()).unwrap_or_default(),
+            });
+        }
+        tracked
     }
 
     /// [`Self::of_spec_in`], and the anonymous volumes that the slot has from before, unless neither the
@@ -157,21 +161,27 @@ impl<'s> Mounter<'s> {
     where
         's: 'a,
     {
-        let image = known_image(view, self.id, self.task).zip(self.task.container());
-        image.map(|(image, container)| image.unmounted(container)).unwrap_or_default()
+        let Some(container) = self.task.container() else { return Vec::new() };
+        let Some(image) = known_image(view, self.id, self.task) else { return Vec::new() };
+        image.unmounted(container)
     }
 
+    /// The slot's existing anonymous volumes that are still in use, but missing from [`Self::of_spec_in`].
     fn inherited(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
         let mut mounts = Vec::new();
         for path in self.anonymous_paths(view, slot) {
-            let tracked = match self.mount_at(path) {
-                None if may_declare(view, self.id, self.task, path) => self.anonymous(path, slot),
-                Some(it) if is_anonymous(it) && !self.has_compose_rules() => {
-                    TrackedMount { read_only: it.read_only, ..self.anonymous(&it.target, slot) }
+            match self.mount_at(path) {
+                // The spec mounts nothing there, but the image may still have a `VOLUME`.
+                None if may_declare(view, self.id, self.task, path) => {
+                    mounts.push(self.anonymous(path, slot));
                 }
-                _ => continue,
-            };
-            mounts.push(tracked);
+                // The service has lost the rules of Compose, so `of_spec_in` no longer lists this mount.
+                Some(mount) if is_anonymous(mount) && !self.has_compose_rules() => {
+                    let volume = self.anonymous(&mount.target, slot);
+                    mounts.push(TrackedMount { read_only: mount.read_only, ..volume });
+                }
+                _ => {}
+            }
         }
         mounts
     }
@@ -183,11 +193,16 @@ impl<'s> Mounter<'s> {
         slot: u64,
     ) -> impl Iterator<Item = &'v str> + use<'v> {
         let service = self.annotations.name.clone();
-        let volumes = view.volumes_with_prefix(&anonymous_prefix(&service, slot));
-        // The volumes of service `php8.2` have the prefix of slot 2 of service `php8`.
-        let volumes = volumes
-            .filter(move |it| it.name() == anonymous_name(&service, slot, &it.anonymous_path));
-        volumes.map(|volume| volume.anonymous_path.as_str()).filter(|path| !path.is_empty())
+        let candidates = view.volumes_with_prefix(&anonymous_prefix(&service, slot));
+        candidates.filter_map(move |volume| {
+            let path = volume.anonymous_path.as_str();
+            // Only anonymous volumes have a path.
+            if path.is_empty() {
+                return None;
+            }
+            // The volumes of service `php8.2` have the prefix of slot 2 of service `php8`.
+            (volume.name() == anonymous_name(&service, slot, path)).then_some(path)
+        })
     }
 
     /// The anonymous volume of a slot at a path.
@@ -202,6 +217,7 @@ impl<'s> Mounter<'s> {
         }
     }
 
+    /// The spec's mount of any kind at a path, ignoring trailing slashes.
     pub(crate) fn mount_at(&self, path: &str) -> Option<&'s Mount> {
         let mounts = self.task.container().map_or(&[][..], |container| &container.mounts);
         mounts.iter().find(|mount| mount.target.trim_end_matches('/') == path.trim_end_matches('/'))
@@ -211,10 +227,13 @@ impl<'s> Mounter<'s> {
     /// stay, because all tasks on one node get the same value. `None` if each task gets another text.
     pub(crate) fn fill(&self, text: &str, slot: u64) -> Option<String> {
         let by_slot = text.replace(SLOT, &slot.to_string());
-        if !by_slot.contains("{{") && (!self.is_global || by_slot == text) {
+        // A global service has no slot numbers: its slot placeholder stands for the node.
+        let has_global_slot = self.is_global && by_slot != text;
+        let needs_engine = has_global_slot || by_slot.contains("{{");
+        if !needs_engine {
             return Some(by_slot);
         }
-        let fill = |sample: &str| {
+        let fill_with = |sample: &str| {
             let values = Placeholders {
                 node_id: "{{.Node.ID}}".to_owned(),
                 node_hostname: "{{.Node.Hostname}}".to_owned(),
@@ -224,10 +243,13 @@ impl<'s> Mounter<'s> {
             };
             values.fill(text).ok()
         };
-        fill("a").filter(|filled| Some(filled) == fill("b").as_ref())
+        same_for_all_samples(fill_with)
     }
 
+    /// The name of the mount's volume in a slot; `None` if it depends on the node or the task, or if the volume
+    /// ends with its task.
     fn tracked_name(&self, mount: &Mount, slot: u64) -> Option<String> {
+        // Only the rules of Compose let an anonymous volume outlive its task.
         if mount.source.is_empty() {
             let name = || anonymous_name(&self.annotations.name, slot, &mount.target);
             return self.has_compose_rules().then(name);
@@ -235,14 +257,13 @@ impl<'s> Mounter<'s> {
         if !mount.source.contains("{{") {
             return Some(mount.source.clone());
         }
-        // A deployer may use no other placeholder. Without the template engine, its names cost no time.
+        // The slot is the only placeholder that a deployer may use, so it avoids the slow template engine.
         let by_slot = mount.source.replace(SLOT, &slot.to_string());
         if !by_slot.contains("{{") {
-            return (!self.is_global).then_some(by_slot);
+            // In a global service, the slot stands for the node.
+            return if self.is_global { None } else { Some(by_slot) };
         }
-        // A name that is the same for two different tasks on different nodes depends on neither.
-        let fill = |sample: &str| self.placeholders(slot, sample).fill(&mount.source).ok();
-        fill("a").filter(|name| Some(name) == fill("b").as_ref())
+        same_for_all_samples(|sample| self.placeholders(slot, sample).fill(&mount.source).ok())
     }
 
     /// True if the spec mounts a volume with that name on the node, tracked or not.
@@ -250,6 +271,7 @@ impl<'s> Mounter<'s> {
         let task_slot = if self.is_global { node.id.to_string() } else { slot.to_string() };
         self.volume_mounts().any(|mount| {
             let by_slot = mount.source.replace(SLOT, &task_slot);
+            // Most names need no template engine.
             if !by_slot.contains("{{") {
                 return by_slot == name;
             }
@@ -284,6 +306,14 @@ impl<'s> Mounter<'s> {
     }
 }
 
+/// Fills a text with two different samples for [`Mounter::placeholders`]. If the results are equal, the text
+/// doesn't depend on those values. `None` otherwise.
+fn same_for_all_samples(fill_with: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let first = fill_with("a")?;
+    let second = fill_with("b")?;
+    (first == second).then_some(first)
+}
+
 /// Number of tasks that a spec runs at the same time; `None` if it has one on each node.
 pub(crate) const fn concurrency(spec: &ServiceSpec) -> Option<u64> {
     match spec.mode {
@@ -295,6 +325,7 @@ pub(crate) const fn concurrency(spec: &ServiceSpec) -> Option<u64> {
 
 /// True if all slots of a service mount the volume of that name.
 pub(crate) fn is_shared_by_slots(mounter: &Mounter<'_>, name: &str) -> bool {
+    // A name that two slots have doesn't depend on the slot.
     [1, 2].into_iter().all(|slot| !mounter.mounts_of(name, slot).is_empty())
 }
 
@@ -305,6 +336,7 @@ pub(crate) fn users_of<'v>(view: &'v Snapshot, name: &str, slot: u64) -> Vec<&'v
     users
 }
 
+/// Whether the mount is a local volume without a name and without options.
 pub(crate) fn is_anonymous(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume && mount.source.is_empty() && !is_unmanaged(mount)
 }
@@ -314,9 +346,14 @@ pub(crate) fn driver_option<'m>(mount: &'m Mount, key: &str) -> Option<&'m str> 
     mount.volume.as_ref()?.driver.as_ref()?.options.get(key).map(String::as_str)
 }
 
+/// Whether the volume has driver options, as for NFS, or another driver. The managers don't track it.
 pub(crate) fn is_unmanaged(mount: &Mount) -> bool {
-    let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
-    driver.is_some_and(|it| !it.options.is_empty() || !matches!(it.name.as_str(), "" | "local"))
+    let Some(driver) = mount.volume.as_ref().and_then(|options| options.driver.as_ref()) else {
+        return false;
+    };
+    // An empty name selects the default driver.
+    let is_local = matches!(driver.name.as_str(), "" | "local");
+    !is_local || !driver.options.is_empty()
 }
 
 /// Whether a user has created the volume on nodes with options, such as those of an NFS server.

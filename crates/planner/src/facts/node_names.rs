@@ -4,11 +4,14 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::{Node, NodeId};
 
-/// The name by which commands find the node.
+/// The name by which commands find the node: its host name, or its id if it has none or another node
+/// owns that name.
 pub(crate) fn hostname(node: &Node) -> &str {
     let is_taken = node.status.hostname_taken && node.status.state == NodeState::Ready;
-    let is_usable = !node.description.hostname.is_empty() && !is_taken;
-    if is_usable { &node.description.hostname } else { node.id.as_str() }
+    if is_taken || node.description.hostname.is_empty() {
+        return node.id.as_str();
+    }
+    &node.description.hostname
 }
 
 /// As [`hostname`]; the id of a removed node.
@@ -16,6 +19,7 @@ pub(crate) fn node_name(view: &Snapshot, id: NodeId) -> String {
     view.node(&id).map_or(id.as_str(), |node| hostname(node)).to_owned()
 }
 
+/// The command that removes the node. It depends on how many volumes have their data there.
 pub(crate) fn removal_command(view: &Snapshot, node: &Node) -> String {
     let volumes =
         view.volumes_concerning(node.id).filter(|it| view.volume_node(it) == Some(node.id));

@@ -29,11 +29,12 @@ fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceSt
         return None;
     }
     let (entry, status) = newest(view, annotations.stack())?.service(&annotations.name)?;
-    let is_marked = status.state == RolloutState::Cancelled || status.is_undone;
-    if !is_marked {
+    let is_cancelled_or_undone = status.state == RolloutState::Cancelled || status.is_undone;
+    if !is_cancelled_or_undone {
         return None;
     }
     let spec = entry.spec.as_ref()?;
+    // A forced update or another release since then has ordered a new run.
     let is_same_run = spec.task.force_update == service.spec.task.force_update;
     (is_same_run && is_same_release(service, spec)).then_some(status)
 }
@@ -43,11 +44,16 @@ fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceSt
 /// enforces that for both decisions.
 pub(crate) fn must_not_start(view: &Snapshot, template: &Template, iteration: Option<u64>) -> bool {
     let Some(service) = template.service.and_then(|id| view.service(&id)) else { return false };
-    let is_outdated = match service.job {
-        Some(job) => iteration != Some(job.iteration),
-        None => {
-            template.difference(service) == SpecDiff::More && !template.is_rotated_in(&service.spec)
-        }
-    };
-    is_cancelled(view, service) || is_outdated && service.is_awaited
+    if is_cancelled(view, service) {
+        return true;
+    }
+    // Only migrations are held back for being outdated.
+    if !service.is_awaited {
+        return false;
+    }
+    if let Some(job) = service.job {
+        return iteration != Some(job.iteration);
+    }
+    // Other versions of secrets or configs alone don't make it an earlier migration.
+    template.difference(service) == SpecDiff::More && !template.is_rotated_in(&service.spec)
 }

@@ -3,17 +3,17 @@
 use swarm_types::host::go_architecture;
 use swarm_types::spec::task::Platform;
 
-/// Whether the image supports the node's platform.
+/// Whether the image supports the node's platform. An empty list or field matches every node.
 pub(crate) fn supports(supported: &[Platform], node: &Platform) -> bool {
+    if supported.is_empty() {
+        return true;
+    }
     let matches = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
-    supported.is_empty()
-        || supported.iter().any(|platform| {
-            matches(&platform.os, &node.os)
-                && matches(
-                    go_architecture(&platform.architecture),
-                    go_architecture(&node.architecture),
-                )
-        })
+    let node_architecture = go_architecture(&node.architecture);
+    supported.iter().any(|platform| {
+        matches(&platform.os, &node.os)
+            && matches(go_architecture(&platform.architecture), node_architecture)
+    })
 }
 
 #[cfg(test)]

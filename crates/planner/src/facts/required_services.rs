@@ -16,8 +16,9 @@ pub(crate) fn links<'v>(
     let mut seen = BTreeSet::from([service.id]);
     let mut queue = VecDeque::from([service]);
     while let Some(next) = queue.pop_front() {
-        let dependencies = next.spec.depends_on.iter();
-        let dependencies = dependencies.map(|it| (it.service.as_str(), it.condition));
+        let dependencies =
+            next.spec.depends_on.iter().map(|link| (link.service.as_str(), link.condition));
+        // A sidecar needs its primary to have started.
         let primary = next.spec.task.primary().map(|name| (name, DependencyCondition::Started));
         for (name, condition) in primary.into_iter().chain(dependencies) {
             let Some(other) = view.service_by_name(name) else { continue };
@@ -33,10 +34,16 @@ pub(crate) fn links<'v>(
 /// The other services that its [`links`] lead to. A migration only has to complete, so it is left out. The
 /// services that it needs are included.
 pub(crate) fn needed_by<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
+    let mut needed = Vec::new();
     let mut seen = BTreeSet::from([service.id]);
-    let nearest = links(view, service).into_iter().filter(|(it, _)| seen.insert(it.id));
-    let servers = nearest.filter(|(_, condition)| *condition != DependencyCondition::Completed);
-    servers.map(|(it, _)| it).collect()
+    for (other, condition) in links(view, service) {
+        // Only the nearest link to a service says whether it is a migration.
+        let is_nearest = seen.insert(other.id);
+        if is_nearest && condition != DependencyCondition::Completed {
+            needed.push(other);
+        }
+    }
+    needed
 }
 
 /// The other services that a request to the service's routes passes: the proxy, and the auth service with
@@ -46,8 +53,10 @@ pub(crate) fn needed_by_routes<'v>(view: &'v Snapshot, service: &Service) -> Vec
         return Vec::new();
     }
     let mut needed: Vec<&Service> = view.proxy().map(AsRef::as_ref).into_iter().collect();
-    let auth = view.route_auth(&service.spec).ok().and_then(|it| view.service(&it.service?));
-    if let Some(auth) = auth.filter(|it| it.id != service.id) {
+    let auth_id = view.route_auth(&service.spec).ok().and_then(|auth| auth.service);
+    if let Some(auth) = auth_id.and_then(|id| view.service(&id))
+        && auth.id != service.id
+    {
         needed.push(auth);
         needed.extend(needed_by(view, auth));
     }

@@ -49,6 +49,7 @@ pub(crate) fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Servi
     primaries_of(view, &spec.task)
 }
 
+/// [`chain`] for a task spec. The length limit also ends a cycle.
 fn primaries_of<'v>(view: &'v Snapshot, spec: &TaskSpec) -> Vec<&'v Service> {
     let first = spec.primary().and_then(|name| view.service_by_name(name)).map(AsRef::as_ref);
     std::iter::successors(first, |it| primary_of(view, &it.spec)).take(MAX_CHAIN).collect()
@@ -74,15 +75,20 @@ pub(crate) fn has_sidecars(view: &Snapshot, service: &Service) -> bool {
 /// The services whose tasks share a node with those of `service`, including that service. The first one is
 /// the primary of all others.
 pub(crate) fn family<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
-    let mut members = vec![chain(view, &service.spec).pop().unwrap_or(service)];
+    let root = chain(view, &service.spec).pop().unwrap_or(service);
+    let mut members = vec![root];
+    // A breadth-first search, with `members` as its queue.
     let mut visited = 0;
-    while let Some(member) = members.get(visited) {
+    while let Some(member) = members.get(visited).copied() {
         visited += 1;
-        let mut found = sidecars_of(view, &member.spec);
-        found.retain(|sidecar| members.iter().all(|it| it.id != sidecar.id));
-        members.append(&mut found);
+        for sidecar in sidecars_of(view, &member.spec) {
+            if members.iter().all(|known| known.id != sidecar.id) {
+                members.push(sidecar);
+            }
+        }
     }
-    if members.iter().all(|it| it.id != service.id) {
+    // The search skips sidecars with 0 replicas.
+    if members.iter().all(|known| known.id != service.id) {
         members.push(service);
     }
     members
@@ -90,9 +96,13 @@ pub(crate) fn family<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Se
 
 /// The constraints for the nodes of a spec. A global sidecar only has tasks where its primary has them.
 pub(crate) fn constraints(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
-    let primaries = if spec.mode.is_global() { chain(view, spec) } else { Vec::new() };
-    let specs = [spec].into_iter().chain(primaries.into_iter().map(|it| &it.spec));
-    specs.flat_map(|it| it.task.placement.constraints.iter().cloned()).collect()
+    let mut constraints = spec.task.placement.constraints.clone();
+    if spec.mode.is_global() {
+        for primary in chain(view, spec) {
+            constraints.extend_from_slice(&primary.spec.task.placement.constraints);
+        }
+    }
+    constraints
 }
 
 /// The numbers of the slots of a sidecar's primary; empty for other services.
@@ -150,16 +160,26 @@ pub(crate) fn needs_health(sidecar: &Service, primary: &str) -> bool {
 pub(crate) fn outlives_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
     let primaries = primaries_of(view, spec);
     let Some(root) = primaries.last() else { return false };
-    let stops_before_root = |other: &Service| {
-        if chain(view, &other.spec).iter().any(|it| it.id == root.id) {
-            needs_primary(view, other, &other.spec.task)
-        } else {
-            links(view, other).iter().any(|(it, _)| it.id == root.id)
+    if needs_primary(view, sidecar, spec) {
+        return false;
+    }
+    for (dependency, _) in links(view, sidecar) {
+        let is_own_primary = primaries.iter().any(|primary| primary.id == dependency.id);
+        if !is_own_primary && stops_before(view, dependency, root) {
+            return false;
         }
-    };
-    let mut dependencies = links(view, sidecar);
-    dependencies.retain(|(other, _)| primaries.iter().all(|it| it.id != other.id));
-    !needs_primary(view, sidecar, spec) && !dependencies.iter().any(|(it, _)| stops_before_root(it))
+    }
+    true
+}
+
+/// Whether `service` must stop before `root`, the primary at the end of a chain.
+fn stops_before(view: &Snapshot, service: &Service, root: &Service) -> bool {
+    let is_sidecar_of_root = chain(view, &service.spec).iter().any(|primary| primary.id == root.id);
+    if is_sidecar_of_root {
+        return needs_primary(view, service, &service.spec.task);
+    }
+    // Any other service stops before those that it depends on.
+    links(view, service).iter().any(|(dependency, _)| dependency.id == root.id)
 }
 
 /// Whether the sidecar itself needs its primary until it has stopped.
@@ -172,6 +192,7 @@ fn needs_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
     is_tunneled || shares_processes || needs_health(sidecar, &primary.spec.annotations.name)
 }
 
+/// Whether the task may change its network namespace, as a VPN does.
 fn controls_network(spec: &TaskSpec) -> bool {
     spec.container().is_some_and(|container| {
         container.privileged
@@ -198,9 +219,13 @@ pub(crate) fn task_chain<'v>(view: &'v Snapshot, task: &'v Task) -> impl Iterato
 
 /// Whether an update is about to replace a primary of the task, and so the task too.
 pub(crate) fn is_replaced_with_primary(view: &Snapshot, task: &Task) -> bool {
-    task_chain(view, task).skip(1).any(|primary| {
-        let service = primary.service().and_then(|id| view.service(&id));
-        service
-            .is_some_and(|it| !it.is_paused() && primary.template.difference(it) == SpecDiff::More)
-    })
+    // The chain begins with the task itself.
+    for primary in task_chain(view, task).skip(1) {
+        let Some(service) = primary.service().and_then(|id| view.service(&id)) else { continue };
+        // A paused update replaces nothing.
+        if !service.is_paused() && primary.template.difference(service) == SpecDiff::More {
+            return true;
+        }
+    }
+    false
 }

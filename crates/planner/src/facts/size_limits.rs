@@ -56,9 +56,10 @@ pub(crate) fn check(name: &str, message: &impl Message) -> Result<(), SizeError>
     }
     let schema = SCHEMA.as_ref().map_err(|error| SizeError::Schema { why: error.to_string() })?;
     let descriptor = schema.get_message_by_name(name).ok_or(SizeError::UnknownSpec)?;
-    let message = DynamicMessage::decode(descriptor, &*message.encode_to_vec());
-    let message = message.map_err(|error| SizeError::Undecodable { why: error.to_string() })?;
-    check_value("", &Value::Message(message))
+    let reflected = DynamicMessage::decode(descriptor, &*message.encode_to_vec())
+        .map_err(|error| SizeError::Undecodable { why: error.to_string() })?;
+    // The outermost message is in no field.
+    check_value("", &Value::Message(reflected))
         .map_err(|found| SizeError::Field { field: found.path.join("."), excess: found.excess })
 }
 
@@ -68,16 +69,17 @@ pub(crate) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(
     check("swarm.v1.Mount", &v1::Mount { volume, ..Default::default() })
 }
 
-/// The error is the rest of the path, and the fault.
+/// Checks a value and everything in it. The name of its `field` selects the limits. The error has the path
+/// below that field.
 fn check_value(field: &str, value: &Value) -> Result<(), FieldExcess> {
     match value {
         // Admission replaces these by what the labels say.
         Value::Message(_) if field == "fields" => Ok(()),
-        Value::Message(it) if field == "volume" && it.encoded_len() > MAX_VOLUME => {
+        Value::Message(options) if field == "volume" && options.encoded_len() > MAX_VOLUME => {
             Err(Excess::VolumeBytes { limit: MAX_VOLUME }.into())
         }
-        Value::Message(message) => message.fields().try_for_each(|(field, value)| {
-            check_value(field.name(), value).map_err(|found| found.within(field.name()))
+        Value::Message(message) => message.fields().try_for_each(|(child, value)| {
+            check_value(child.name(), value).map_err(|found| found.within(child.name()))
         }),
         Value::List(items) => {
             check_count(field, items.len())?;
@@ -103,19 +105,26 @@ fn check_value(field: &str, value: &Value) -> Result<(), FieldExcess> {
     }
 }
 
+/// Checks the length of the list or map in this field.
 pub(crate) fn check_count(field: &str, count: usize) -> Result<(), Excess> {
     let max = max_items(field);
     if count > max { Err(Excess::Items { count, limit: max }) } else { Ok(()) }
 }
 
-/// Refuses control characters outside the `allowed` sequences, because Docker's clients print text unescaped.
+/// Refuses more than `max` bytes. Also refuses control characters outside the `allowed` sequences, because
+/// Docker's clients print text unescaped.
 fn check_text(text: &str, max: usize, allowed: &[&str]) -> Result<(), Excess> {
     if text.len() > max {
         return Err(Excess::TextBytes { bytes: text.len(), limit: max });
     }
-    let is_allowed = |at: usize| allowed.iter().any(|it| text[at..].starts_with(it));
-    let control = text.char_indices().find(|(at, it)| it.is_control() && !is_allowed(*at));
-    control.map_or(Ok(()), |(_, it)| Err(Excess::ControlCharacter { character: it }))
+    for (at, character) in text.char_indices() {
+        if character.is_control()
+            && !allowed.iter().any(|sequence| text[at..].starts_with(sequence))
+        {
+            return Err(Excess::ControlCharacter { character });
+        }
+    }
+    Ok(())
 }
 
 /// An excess, and the fields that lead to it, outermost first.

@@ -8,19 +8,24 @@ use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentS
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::{Deployment, Service};
 
+/// The stack's latest deployment, in any state.
 pub(crate) fn newest<'v>(view: &'v Snapshot, stack: &str) -> Option<&'v Deployment> {
     view.deployments_of(stack).last().map(Arc::as_ref)
 }
 
 /// The last completed revision in which a service had the image of `spec`.
 pub(crate) fn revision_with_image(view: &Snapshot, stack: &str, spec: &ServiceSpec) -> Option<u64> {
-    let with_image = view.deployments_of(stack).filter(|deployment| {
-        let entry = deployment.service(&spec.annotations.name);
-        let own = entry.and_then(|(it, _)| it.spec.as_ref());
-        deployment.status.state == DeploymentState::Completed
-            && own.is_some_and(|it| it.image() == spec.image())
-    });
-    with_image.map(|it| it.revision).max()
+    let mut latest: Option<u64> = None;
+    for deployment in view.deployments_of(stack) {
+        if deployment.status.state != DeploymentState::Completed {
+            continue;
+        }
+        let Some((entry, _)) = deployment.service(&spec.annotations.name) else { continue };
+        if entry.spec.as_ref().is_some_and(|deployed| deployed.image() == spec.image()) {
+            latest = latest.max(Some(deployment.revision));
+        }
+    }
+    latest
 }
 
 /// Whether the tasks of the service are those of `spec`, apart from forced restarts and from rotated
@@ -53,8 +58,10 @@ pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deploymen
 /// Whether the deployment has only waited for a service that was broken before. Neither a dependent service
 /// nor the rollback waits for it.
 pub(crate) fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
-    entry.action == DeployAction::Await
-        && entry.failure_action == FailureAction::Continue
-        && entry.before.as_ref() == Some(&present.spec)
-        && present.spec.task.primary().is_none()
+    let is_tolerated =
+        entry.action == DeployAction::Await && entry.failure_action == FailureAction::Continue;
+    let has_same_spec = entry.before.as_ref() == Some(&present.spec);
+    // A sidecar is also awaited because its primary gets new tasks.
+    let is_sidecar = present.spec.task.primary().is_some();
+    is_tolerated && has_same_spec && !is_sidecar
 }

@@ -32,9 +32,14 @@ pub(crate) fn is_over(at: ClusterTime, span: Duration, now: ClusterTime) -> bool
 /// opened another session. A successor that is only prepared is kept until then. `None` if the task counts
 /// as running.
 pub(crate) fn report_due(view: &Snapshot, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
-    let node = task.node.and_then(|node| view.node(&node))?;
-    let opened = node.session.as_ref()?.opened_at;
-    let is_old = task.status.state == TaskState::Running && task.status.applied_at < opened;
-    let due = opened.after(REPORT_GRACE);
-    (is_old && !is_over(due, REPORT_GRACE, now)).then_some(due)
+    let node = task.node.and_then(|id| view.node(&id))?;
+    let opened_at = node.session.as_ref()?.opened_at;
+    // The task was last reported as running in an earlier session.
+    let is_unconfirmed =
+        task.status.state == TaskState::Running && task.status.applied_at < opened_at;
+    if !is_unconfirmed {
+        return None;
+    }
+    let due = opened_at.after(REPORT_GRACE);
+    if is_over(due, REPORT_GRACE, now) { None } else { Some(due) }
 }

@@ -124,7 +124,7 @@ pub(crate) struct PlanBuilder<'a> {
     touched: BTreeSet<TaskId>,
     started: BTreeSet<TaskId>,
     wakes: BTreeMap<ServiceId, ClusterTime>,
-    left: BTreeSet<TaskId>,
+    postponed: BTreeSet<TaskId>,
     evicted: BTreeSet<TaskId>,
     fills: BTreeMap<ServiceId, ScaleUpCursor>,
     /// Addresses, ports and identifiers that this plan has allocated.
@@ -138,8 +138,8 @@ pub(crate) struct PlanBuilder<'a> {
     short: BTreeMap<ObjectId, Missing>,
     held_back: BTreeMap<ServiceId, UnmetDependency>,
     followed: BTreeSet<ServiceId>,
-    spent: usize,
-    cut: bool,
+    change_count: usize,
+    is_full: bool,
 }
 
 impl<'a> PlanBuilder<'a> {
@@ -157,7 +157,7 @@ impl<'a> PlanBuilder<'a> {
             touched: BTreeSet::new(),
             started: BTreeSet::new(),
             wakes: BTreeMap::new(),
-            left: BTreeSet::new(),
+            postponed: BTreeSet::new(),
             evicted: BTreeSet::new(),
             fills: BTreeMap::new(),
             given: Allocations::default(),
@@ -167,27 +167,27 @@ impl<'a> PlanBuilder<'a> {
             short: BTreeMap::new(),
             held_back: BTreeMap::new(),
             followed: BTreeSet::new(),
-            spent: 0,
-            cut: false,
+            change_count: 0,
+            is_full: false,
         }
     }
 
     /// Runs a stage unless the plan is full. Returns false if some of its changes did not fit.
     pub(crate) fn fits(&mut self, stage: impl FnOnce(&mut Self)) -> bool {
-        if !self.cut {
+        if !self.is_full {
             stage(self);
         }
-        !self.cut
+        !self.is_full
     }
 
     /// True if a change did not fit.
     pub(crate) fn is_full(&self) -> bool {
-        self.cut
+        self.is_full
     }
 
     /// True if no stage has decided anything yet.
     pub(crate) fn is_empty(&self) -> bool {
-        self.groups.is_empty() && self.waiting.is_empty() && !self.cut
+        self.groups.is_empty() && self.waiting.is_empty() && !self.is_full
     }
 
     /// True if a stage of this round has decided about the task.
@@ -271,6 +271,7 @@ impl<'a> PlanBuilder<'a> {
         for (service, unmet) in std::mem::take(&mut self.held_back) {
             awaited.entry(unmet.service.to_ascii_lowercase()).or_default().insert(service);
         }
+        // A sidecar waits for its primaries and for its own tasks.
         let followed = std::mem::take(&mut self.followed);
         for service in followed.iter().filter_map(|id| self.view.service(id)) {
             let names = sidecars::primary_names(service);
@@ -295,12 +296,13 @@ impl<'a> PlanBuilder<'a> {
     /// The time of the cluster's clock when the wall clock shows `at`, or `now` if that has passed. The
     /// cluster's clock runs 10 % slower while it is ahead.
     pub(crate) fn cluster_time(&self, at: Timestamp) -> ClusterTime {
-        let rest = at.since(self.wall());
-        self.now.after(rest - (rest / 10).min(self.clock_ahead))
+        let wall_wait = at.since(self.wall());
+        let slowdown = (wall_wait / 10).min(self.clock_ahead);
+        self.now.after(wall_wait - slowdown)
     }
 
-    /// Adds a group. One more change must fit, for the scheduler. Returns `None` if the plan is
-    /// full, or if the group must wait for a disruption budget.
+    /// Adds a group and returns its index. Returns `None` if the plan is full, or if the group must wait for a
+    /// disruption budget.
     pub(crate) fn decide(
         &mut self,
         reason: Reason,
@@ -309,50 +311,60 @@ impl<'a> PlanBuilder<'a> {
         changes: Vec<Change>,
     ) -> Option<usize> {
         expect.extend(self.within_budget(&changes)?);
+        // Leave room for the change that the scheduler may add. The cap lets a huge group fit an empty plan.
         let cost = (changes.len() + 1).min(MAX_CHANGES);
-        if self.cut || self.spent + cost > MAX_CHANGES {
-            self.cut = true;
+        if self.is_full || self.change_count + cost > MAX_CHANGES {
+            self.is_full = true;
             return None;
         }
-        self.spent += cost;
+        self.change_count += cost;
         // Exclude the new task, because later stages only know tasks from the snapshot.
-        let made = changes.iter().find_map(|change| match change {
+        let created = changes.iter().find_map(|change| match change {
             Change::CreateTask(new) => Some(new.id),
             _ => None,
         });
-        let tasks = changes.iter().filter_map(Change::task);
-        self.touched.extend(tasks.filter(|task| Some(*task) != made));
+        for task in changes.iter().filter_map(Change::task) {
+            if created != Some(task) {
+                self.touched.insert(task);
+            }
+        }
         let request = self.request_id();
         self.groups.push(Group { request, expect, changes });
         self.why.push(Why { about, reason });
         Some(self.groups.len() - 1)
     }
 
-    /// The conditions under which the changes keep the disruption budgets. After `None`, the services of their
-    /// tasks are planned again.
+    /// The expectations under which the changes keep the disruption budgets. If they must wait, returns `None`
+    /// and schedules another attempt for the services of their tasks.
     fn within_budget(&mut self, changes: &[Change]) -> Option<Vec<Expect>> {
         let view = self.view;
-        // The snapshot does not show what earlier groups of this plan do to the members.
-        if let Ok(expect) = check_disruption(view, changes, self.now)
-            && !expect.iter().any(|it| self.has_changed(it.object))
-        {
-            return Some(expect);
+        if let Ok(expectations) = check_disruption(view, changes, self.now) {
+            // The snapshot does not show what earlier groups of this plan do to the members.
+            let is_outdated = expectations.iter().any(|expect| self.has_changed(expect.object));
+            if !is_outdated {
+                return Some(expectations);
+            }
         }
-        for service in changes.iter().filter_map(|it| view.task(&it.task()?)?.service()) {
-            self.wake(service, self.now.after(disruption::RETRY));
+        for id in changes.iter().filter_map(Change::task) {
+            if let Some(service) = view.task(&id).and_then(|task| task.service()) {
+                self.wake(service, self.now.after(disruption::RETRY));
+            }
         }
         None
     }
 
     /// True if this plan changes the task, or the operations of the volume.
     pub(crate) fn has_changed(&self, object: ObjectId) -> bool {
-        if let ObjectId::Task(task) = object {
-            return self.touched(task);
+        match object {
+            ObjectId::Task(task) => self.touched(task),
+            ObjectId::Volume(volume) => {
+                let mut changes = self.groups.iter().flat_map(|group| &group.changes);
+                changes.any(
+                    |change| matches!(change, Change::SetVolumeActivity(id, _) if *id == volume),
+                )
+            }
+            _ => false,
         }
-        let mut changes = self.groups.iter().flat_map(|group| &group.changes);
-        changes.any(
-            |it| matches!(it, Change::SetVolumeActivity(id, _) if object == ObjectId::Volume(*id)),
-        )
     }
 
     /// Draws the id of the next group. It shares a prefix with the first group's id, so the requests of a
@@ -381,11 +393,12 @@ impl<'a> PlanBuilder<'a> {
 
     /// Orders a held task to start, unless it [`must_not_start`].
     pub(crate) fn start(&mut self, task: &Task, desired: TaskState, expect: Vec<Expect>) {
-        if !must_not_start(self.view, &task.template, task.job_iteration) {
-            let start = Change::SetDesired { task: task.id, desired, reason: Reason::MayStart };
-            if self.decide_on(task, Reason::MayStart, expect, vec![start]).is_some() {
-                self.started.insert(task.id);
-            }
+        if must_not_start(self.view, &task.template, task.job_iteration) {
+            return;
+        }
+        let start = Change::SetDesired { task: task.id, desired, reason: Reason::MayStart };
+        if self.decide_on(task, Reason::MayStart, expect, vec![start]).is_some() {
+            self.started.insert(task.id);
         }
     }
 
@@ -399,6 +412,7 @@ impl<'a> PlanBuilder<'a> {
         if must_not_start(self.view, &waiting.template, waiting.job_iteration) {
             return;
         }
+        // The scheduler's decision will be a group of its own, so no other stage may decide on the task.
         if let TargetGroup::Own(_) = waiting.group {
             self.touched.insert(waiting.task);
         }
@@ -434,16 +448,18 @@ impl<'a> PlanBuilder<'a> {
         }));
         let is_assigned = self.settle(waiting, Reason::Placed, &decided_node(node), change);
         if is_assigned {
+            // Later tasks of this plan must find these volumes and host folders on the same node.
             self.bindings.extend(volumes.iter().map(|mount| (mount.name.clone(), node.id)));
-            let user = use_of(self.view, &waiting.template);
-            self.bindings.extend(user.map(|it| (binding(it.service), node.id)));
+            if let Some(folders) = use_of(self.view, &waiting.template) {
+                self.bindings.insert(binding(folders.service), node.id);
+            }
         }
         is_assigned
     }
 
     /// Leaves a waiting task to the next round, because the plan is full.
     pub(crate) fn postpone(&mut self, waiting: &PendingTask) {
-        self.left.insert(waiting.task);
+        self.postponed.insert(waiting.task);
     }
 
     /// Stores in a waiting task why it waits, unless it already has this fault.
@@ -454,36 +470,39 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
+    /// Adds the scheduler's decision to the task's [`TargetGroup`]. If the plan is full, postpones the task and
+    /// returns false.
     fn settle(
         &mut self,
         waiting: &PendingTask,
-        why: Reason,
-        on: &[Expect],
+        reason: Reason,
+        expect: &[Expect],
         change: Change,
     ) -> bool {
         match waiting.group {
+            // The group has reserved room for this change.
             TargetGroup::Existing(index) => {
                 if let Some(group) = self.groups.get_mut(index) {
-                    group.expect.extend(on);
+                    group.expect.extend(expect);
                     group.changes.push(change);
                 }
                 true
             }
-            TargetGroup::Own(task) => {
-                let expect = [&[task], on].concat();
+            TargetGroup::Own(task_unchanged) => {
+                let expectations = [&[task_unchanged], expect].concat();
                 let about = ObjectId::Task(waiting.task);
-                let decided = self.decide(why, about, expect, vec![change]).is_some();
-                if !decided {
+                let is_added = self.decide(reason, about, expectations, vec![change]).is_some();
+                if !is_added {
                     self.postpone(waiting);
                 }
-                decided
+                is_added
             }
         }
     }
 
     /// Removes and returns the waiting tasks that did not fit into the plan.
-    pub(crate) fn take_left(&mut self) -> BTreeSet<TaskId> {
-        std::mem::take(&mut self.left)
+    pub(crate) fn take_postponed(&mut self) -> BTreeSet<TaskId> {
+        std::mem::take(&mut self.postponed)
     }
 
     /// Records that only these slots of the service remain to be filled.
@@ -505,7 +524,9 @@ impl<'a> PlanBuilder<'a> {
 
     /// The finished plan, and when each service must be planned again.
     pub(crate) fn finish(self) -> (Plan, BTreeMap<ServiceId, ClusterTime>) {
-        let wake_at = if self.cut { Some(self.now) } else { self.wakes.values().min().copied() };
+        // What did not fit is planned at once.
+        let wake_at =
+            if self.is_full { Some(self.now) } else { self.wakes.values().min().copied() };
         let Self { groups, why, examined, .. } = self;
         (Plan { groups, wake_at, why, examined }, self.wakes)
     }
@@ -539,6 +560,7 @@ pub(crate) fn decided_service(service: &Service) -> [Expect; 2] {
     ]
 }
 
+/// Expects that neither a decision nor a user has changed the node.
 fn decided_node(node: &Node) -> [Expect; 2] {
     let object = ObjectId::Node(node.id);
     [

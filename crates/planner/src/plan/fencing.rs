@@ -13,15 +13,16 @@ pub(crate) const FENCE_MARGIN: Duration = Duration::from_secs(3);
 /// When the node of a task with a lease has certainly stopped it. `None` for other
 /// tasks, and if the node has reported the end. If the time is unknown, the result lies ahead.
 pub(crate) fn fenced_at(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
-    let limit = task.enforced_lease()?;
-    let is_orphaned = task.status.state == TaskState::Orphaned;
-    if !(task.may_run() || is_orphaned) {
-        return None;
-    }
-    let disconnected_at = if is_orphaned {
-        Some(task.status.applied_at)
+    let lease = task.enforced_lease()?;
+    let disconnected_at = if task.status.state == TaskState::Orphaned {
+        // The managers have given the task up, and its node has never reported the end.
+        task.status.applied_at
+    } else if task.may_run() {
+        let node = task.node.and_then(|id| builder.view.node(&id));
+        // A node that is not down yet may still renew the lease, so count from now.
+        node.and_then(|node| node.status.down_at).unwrap_or(builder.now)
     } else {
-        task.node.and_then(|node| builder.view.node(&node)?.status.down_at)
+        return None;
     };
-    Some(disconnected_at.unwrap_or(builder.now).after(limit.saturating_add(FENCE_MARGIN)))
+    Some(disconnected_at.after(lease.saturating_add(FENCE_MARGIN)))
 }

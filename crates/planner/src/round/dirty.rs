@@ -147,7 +147,8 @@ impl Dirty {
     /// Sets how far the time of the next round is ahead of the wall clock, which schedules follow.
     pub fn set_clock_ahead(&mut self, ahead: Duration) {
         // Wake-up times of schedules depend on the difference. Between two full passes it shrinks by 6 s.
-        self.all |= self.clock_ahead.abs_diff(ahead) > Duration::from_secs(10);
+        let has_jumped = self.clock_ahead.abs_diff(ahead) > Duration::from_secs(10);
+        self.all |= has_jumped;
         self.clock_ahead = ahead;
     }
 
@@ -162,14 +163,15 @@ impl Dirty {
         if let Some(node_set) = &mut self.node_set {
             node_set.note(batch);
         }
+        // Any change may upset the balance of the nodes, or let an active deployment continue.
         if !batch.events.is_empty() {
             self.comparison.request();
             self.deployments |= self.deployment_wake.is_some();
         }
         for event in &batch.events {
-            self.follow_globals(event);
-            self.follow_short(event);
-            self.follow_awaited(event);
+            self.update_globals(event);
+            self.wake_on_release(event);
+            self.wake_on_progress(event);
             self.has_new_spec |= writes_spec(event);
             self.mark_affected(event);
         }
@@ -194,6 +196,7 @@ impl Dirty {
                 self.node_changed(old, new);
             }
             Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
+                // These settings affect objects throughout the cluster.
                 self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
                 self.all |= old.spec.rebalance != new.spec.rebalance;
                 self.all |= old.spec.no_rebalance_on_return != new.spec.no_rebalance_on_return;
@@ -202,11 +205,13 @@ impl Dirty {
                 self.all |= old.repository.state != new.repository.state;
             }
             Event::Updated { old: Object::Volume(old), new: object @ Object::Volume(new) } => {
+                // The volume's record of a service's image decides whether its waiting tasks may start.
                 let changed = new.images.iter().filter(|image| !old.images.contains(image));
                 self.guarded.extend(changed.map(|image| image.service.clone()));
                 self.mark_object(object);
             }
             Event::Updated { old: Object::Deployment(old), new: Object::Deployment(new) } => {
+                // A standby round of the stack's volumes follows a job that has completed.
                 let mut services = old.status.services.iter().zip(&new.status.services);
                 self.all_volumes |= services.any(|(old, new)| old.completed_at != new.completed_at);
             }
@@ -216,7 +221,7 @@ impl Dirty {
 
     /// When something is released, or a network gets its subnet, the objects that waited for that
     /// are planned again.
-    fn follow_short(&mut self, event: &Event) {
+    fn wake_on_release(&mut self, event: &Event) {
         if self.short.is_empty() {
             return;
         }
@@ -229,13 +234,15 @@ impl Dirty {
             _ => false,
         };
         if released {
-            std::mem::take(&mut self.short).into_iter().for_each(|object| self.look_at(object));
+            for object in std::mem::take(&mut self.short) {
+                self.mark_id(object);
+            }
         }
     }
 
     /// When a service that others wait for changes, or one of its tasks makes progress, the waiting
     /// services are planned again. Scaling it down can also complete it.
-    fn follow_awaited(&mut self, event: &Event) {
+    fn wake_on_progress(&mut self, event: &Event) {
         if self.awaited.is_empty() {
             return;
         }
@@ -247,6 +254,7 @@ impl Dirty {
                 self.services.extend(std::mem::take(&mut self.awaited).into_values().flatten());
                 return;
             }
+            // Services that wait for a volume are stored under a placeholder name.
             Event::Updated { new: Object::Volume(_), .. } | Event::Removed(Object::Volume(_)) => {
                 NO_SERVICE
             }
@@ -256,8 +264,7 @@ impl Dirty {
                 &service.spec.annotations.name
             }
             Event::Updated { old: Object::Task(old), new: Object::Task(new) }
-                if (old.desired, old.status.progress(), &old.verdict)
-                    != (new.desired, new.status.progress(), &new.verdict) =>
+                if has_progressed(old, new) =>
             {
                 &new.template.service_annotations.name
             }
@@ -268,7 +275,8 @@ impl Dirty {
         }
     }
 
-    fn follow_globals(&mut self, event: &Event) {
+    /// Keeps the cached set of global services up to date.
+    fn update_globals(&mut self, event: &Event) {
         let Some(globals) = &mut self.globals else { return };
         match event {
             Event::Created(Object::Service(new))
@@ -287,7 +295,7 @@ impl Dirty {
     /// Marks the objects of a rejected group, to plan them again. Use it if the next plan can
     /// differ. The caller limits how often that happens.
     pub fn retry(&mut self, group: &Group) {
-        objects_of(group).for_each(|object| self.look_at(object));
+        objects_of(group).for_each(|object| self.mark_id(object));
     }
 
     /// Remembers the objects of a group that was rejected because a port or address is in use. They
@@ -296,7 +304,8 @@ impl Dirty {
         self.short.extend(objects_of(group));
     }
 
-    fn look_at(&mut self, object: ObjectId) {
+    /// Marks only the object itself, for another attempt.
+    fn mark_id(&mut self, object: ObjectId) {
         match object {
             ObjectId::Service(service) => _ = self.services.insert(service),
             ObjectId::Task(task) => _ = self.tasks.insert(task),
@@ -335,6 +344,7 @@ impl Dirty {
         marks.contains(&true)
     }
 
+    /// Marks an object that was created, changed or removed, and the waiting work that it may unblock.
     fn mark_object(&mut self, object: &Object) {
         match object {
             Object::Service(service) => {
@@ -359,6 +369,8 @@ impl Dirty {
         }
     }
 
+    /// Marks the task's volumes and the unit in which it is planned: itself, its slot of a global service, or
+    /// its service. Also records a failure for the scheduler.
     fn mark_task(&mut self, task: &Task) {
         self.failures.note(task);
         self.mark_volumes_of(task);
@@ -376,6 +388,7 @@ impl Dirty {
         }
     }
 
+    /// Marks the volumes of which the task has a copy.
     fn mark_volumes_of(&mut self, task: &Task) {
         self.volumes.extend(task.volumes.iter().filter_map(|it| Some(it.copy.as_ref()?.volume)));
     }
@@ -388,7 +401,7 @@ impl Dirty {
         fill.has_made(task.slot) && is_first && task.status.state <= TaskState::Assigned
     }
 
-    /// Marks a task only after a change that affects decisions, which excludes most reports.
+    /// Marks what a change of a task affects. Most reports affect no decision, and don't mark the task.
     fn task_changed(&mut self, old: &Task, new: &Task) {
         if affects_decisions(old, new) {
             self.mark_task(new);
@@ -411,11 +424,13 @@ impl Dirty {
         }
     }
 
+    /// Marks what a change of a node affects: its tasks, the tasks that wait for a node, and volumes.
     fn node_changed(&mut self, old: &Node, new: &Node) {
         self.has_arrival |= arrival(old) != arrival(new);
         if fitness(old) != fitness(new) {
             self.mark(Scope::Node(new.id));
         }
+        // The node has reported its volumes after a restore, or its pool has failed or recovered.
         let old_fault = old.pool.as_ref().map(|pool| (&pool.fault, &pool.unavailable));
         let new_fault = new.pool.as_ref().map(|pool| (&pool.fault, &pool.unavailable));
         if old.unreported_since != new.unreported_since || old_fault != new_fault {
@@ -424,39 +439,39 @@ impl Dirty {
         }
         if old.volumes != new.volumes {
             self.capacity_changed = true;
+            // A copy that has changed is in both lists.
             let gone = old.volumes.iter().filter(|copy| new.volume(&copy.name) != Some(copy));
             let added = new.volumes.iter().filter(|copy| old.volume(&copy.name) != Some(copy));
             self.volumes.extend(gone.chain(added).filter_map(|copy| Some(copy.mark?.volume)));
         }
     }
 
-    /// Removes the marked objects and the services whose delay has ended, and returns them.
+    /// Clears the marks and returns them as the work of one round, together with the objects that depend on
+    /// them and those whose delay has ended.
     pub(crate) fn take(&mut self, view: &Snapshot, now: ClusterTime) -> Work {
+        let is_deployment_due = self.deployment_wake.is_some_and(|at| at <= now);
         let mut work = Work {
             services: std::mem::take(&mut self.services),
             loose: std::mem::take(&mut self.loose),
-            postponed: BTreeSet::new(),
             nodes: std::mem::take(&mut self.nodes),
             slots: std::mem::take(&mut self.slots),
             fills: std::mem::take(&mut self.fills),
             capacity_changed: std::mem::take(&mut self.capacity_changed) || self.all,
             networks: std::mem::take(&mut self.networks),
             unaddressed: std::mem::take(&mut self.unaddressed),
-            short: BTreeSet::new(),
-            awaited: BTreeMap::new(),
-            balance: false,
             examined: self.tasks.len(),
             volumes: std::mem::take(&mut self.volumes),
-            deployments: std::mem::take(&mut self.deployments)
-                || self.all
-                || self.deployment_wake.is_some_and(|at| at <= now),
+            deployments: std::mem::take(&mut self.deployments) || self.all || is_deployment_due,
+            ..Work::default()
         };
         self.take_services(view, now, &mut work);
         self.take_volumes(view, now, &mut work);
+        // A node that has arrived, or a changed setting, may switch rebalancing on or off.
         if std::mem::take(&mut self.has_arrival) || self.all {
             self.comparison.set(Goal::of(view, now).is_some(), now);
         }
         work.balance = self.comparison.begin(now);
+        // A full pass adds these anyway.
         if !work.nodes.is_empty() && !self.all {
             let globals = self.globals.get_or_insert_with(|| globals(view));
             work.add_dependents_of_nodes(view, globals);
@@ -469,6 +484,7 @@ impl Dirty {
         work.add_dependents_of_networks(view);
         if std::mem::take(&mut self.all) {
             work.add_everything(view);
+            // Forget the removed services that have no tasks left.
             self.gone = work.loose.iter().filter_map(|task| view.task(task)?.service()).collect();
         }
         // Planning a service covers its slots, and sets its next wake-up.
@@ -481,17 +497,25 @@ impl Dirty {
 
     /// Adds the services that are marked by name or by stack, and those whose delay has ended.
     fn take_services(&mut self, view: &Snapshot, now: ClusterTime, work: &mut Work) {
-        let names = std::mem::take(&mut self.guarded);
-        let guarded = names.iter().filter_map(|name| view.service_by_name(name));
-        work.services.extend(guarded.map(|service| service.id));
-        let stacks = std::mem::take(&mut self.stacks);
-        if !stacks.is_empty() {
-            let own =
-                view.services().filter(|service| stacks.contains(service.spec.annotations.stack()));
-            work.services.extend(own.map(|service| service.id));
+        for name in std::mem::take(&mut self.guarded) {
+            if let Some(service) = view.service_by_name(&name) {
+                work.services.insert(service.id);
+            }
         }
-        let due = self.wakes.iter().filter(|(_, at)| **at <= now).map(|(service, _)| *service);
-        work.services.extend(due);
+        let stacks = std::mem::take(&mut self.stacks);
+        // Most rounds have no new deployment, and need not read all services.
+        if !stacks.is_empty() {
+            for service in view.services() {
+                if stacks.contains(service.spec.annotations.stack()) {
+                    work.services.insert(service.id);
+                }
+            }
+        }
+        for (service, at) in &self.wakes {
+            if *at <= now {
+                work.services.insert(*service);
+            }
+        }
     }
 
     /// Adds the volumes that are marked together, and those whose delay has ended.
@@ -499,12 +523,14 @@ impl Dirty {
         if std::mem::take(&mut self.all_volumes) || self.all {
             work.volumes.extend(view.volumes().map(|volume| volume.id));
         }
+        // A new spec may need a restore point first.
         if std::mem::take(&mut self.has_new_spec) {
             let with_history = view.volumes().filter(|volume| volume.history().is_some());
             work.volumes.extend(with_history.map(|volume| volume.id));
         }
         let due = self.volume_wakes.iter().filter(|(_, at)| **at <= now);
         work.volumes.extend(due.map(|(volume, _)| *volume));
+        // Planning a volume sets its next wake-up.
         self.volume_wakes.retain(|volume, _| !work.volumes.contains(volume));
     }
 
@@ -547,10 +573,14 @@ impl Dirty {
         wakes.copied().chain(timers.into_iter().flatten()).min()
     }
 
-    /// The node set for the snapshot, and the number of tasks that were counted to build it.
+    /// The nodes and recent failures for the scheduler, and the number of tasks that were read to rebuild
+    /// them: 0 if the cached ones match the snapshot.
     pub(crate) fn scheduler_context(&mut self, view: &Snapshot) -> (SchedulerContext<'_>, usize) {
         let mut counted = 0;
-        if self.node_set.as_ref().is_none_or(|node_set| node_set.applied() != view.applied()) {
+        let is_current =
+            self.node_set.as_ref().is_some_and(|node_set| node_set.applied() == view.applied());
+        // After a full pass or a missed batch, both caches are rebuilt from the snapshot.
+        if !is_current {
             self.node_set = None;
             self.failures.retain(|service| view.service(service).is_some());
             for task in view.tasks_oldest_first() {
@@ -563,6 +593,14 @@ impl Dirty {
     }
 }
 
+/// Whether the task has a new order, status or verdict, which a dependent service may wait for.
+fn has_progressed(old: &Task, new: &Task) -> bool {
+    old.desired != new.desired
+        || old.status.progress() != new.status.progress()
+        || old.verdict != new.verdict
+}
+
+/// Whether the event creates a service or a deployment, or changes a service's spec.
 fn writes_spec(event: &Event) -> bool {
     match event {
         Event::Created(Object::Service(_) | Object::Deployment(_)) => true,
@@ -579,7 +617,7 @@ fn affects_decisions(old: &Task, new: &Task) -> bool {
     if old.desired != new.desired {
         return true;
     }
-    // The task has got its addresses or its node.
+    // The task has got its addresses or its node. The states after ASSIGNED don't count here.
     if old.status.state.min(TaskState::Assigned) != new.status.state.min(TaskState::Assigned) {
         return true;
     }
@@ -597,36 +635,42 @@ fn affects_decisions(old: &Task, new: &Task) -> bool {
     if new.replaces.is_some() && old.verdict != new.verdict {
         return true;
     }
+    // The task has begun or ceased to fail its health check or port probe.
     old.fails_probe() != new.fails_probe()
 }
 
+/// Whether the task replaces another one, is prepared, and waits for its order to start.
 fn is_ready_successor(task: &Task) -> bool {
     task.replaces.is_some()
         && task.desired == TaskState::Ready
         && task.status.state >= TaskState::Ready
 }
 
+/// Whether the task replaces another one, and runs or has ended.
 fn is_started_successor(task: &Task) -> bool {
     task.replaces.is_some() && task.status.state >= TaskState::Running
 }
 
+/// Whether the task is healthy and has tracked volumes, as a member of a database does.
 fn serves_data(task: &Task) -> bool {
     !task.volumes.is_empty() && task.wanted() && task.status.is_healthy()
 }
 
 /// The objects that a group changes or depends on.
 fn objects_of(group: &Group) -> impl Iterator<Item = ObjectId> {
+    let changed = group.changes.iter().filter_map(Change::task);
+    // `Change::task` leaves out this change, which has several tasks.
     let judged = group.changes.iter().flat_map(|change| match change {
         Change::JudgeTasks(tasks) => tasks.as_slice(),
         _ => &[],
     });
-    let tasks =
-        group.changes.iter().filter_map(Change::task).chain(judged.copied()).map(ObjectId::Task);
-    tasks.chain(group.expect.iter().map(|expect| expect.object))
+    let expected = group.expect.iter().map(|expect| expect.object);
+    changed.chain(judged.copied()).map(ObjectId::Task).chain(expected)
 }
 
 /// Properties of a node that decide which tasks it can run.
 fn fitness(node: &Node) -> (NodeState, &str, [bool; 2], NodeRole, &NodeSpec, &NodeDescription) {
+    // Every field is named, so that a new one must be considered here.
     let NodeStatus {
         state,
         addr,
@@ -665,8 +709,8 @@ impl Work {
     fn add_dependents_of_networks(&mut self, view: &Snapshot) {
         // The subnet of a removed network may serve a network without one.
         if self.networks.iter().any(|network| view.network(network).is_none()) {
-            let without = view.networks().filter(|network| network.vnis.is_empty());
-            self.networks.extend(without.map(|network| network.id));
+            let unallocated = view.networks().filter(|network| network.vnis.is_empty());
+            self.networks.extend(unallocated.map(|network| network.id));
         }
         // Once the ingress network has its subnet, all nodes need an address on it.
         if let Some(ingress) = view.ingress()

@@ -18,6 +18,7 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
         return dirty.comparison.request();
     }
     let Some(goal) = Goal::of(builder.view, builder.now) else {
+        // Rebalancing is off, and no node has arrived that needs tasks.
         return dirty.comparison.set(false, builder.now);
     };
     let budget = match goal {
@@ -27,13 +28,14 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
     let (context, counted) = dirty.scheduler_context(builder.view);
     let mut balance = Balance::of(builder.view, context.node_set.clone(), goal, Some(builder.now));
     builder.examined += counted + builder.view.tasks_oldest_first().count();
-    let free = usize::try_from(budget).unwrap_or(usize::MAX).saturating_sub(balance.moving());
-    for _ in 0..free {
+    let new_moves = usize::try_from(budget).unwrap_or(usize::MAX).saturating_sub(balance.moving());
+    for _ in 0..new_moves {
         if builder.is_full() {
             break;
         }
         let Some(next) = balance.next_move() else { break };
         balance.apply(&next);
+        // Each service moves one task at a time.
         balance.hold(&next);
         orchestrate::relocate(builder, &next);
     }

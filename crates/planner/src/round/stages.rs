@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::object::service::RunState;
-use swarm_types::{ClusterTime, IdSource, NodeId, ObjectId, ServiceId, Task, TaskId};
+use swarm_types::{ClusterTime, IdSource, NodeId, ObjectId, Service, ServiceId, Task, TaskId};
 
 use super::dirty::Work;
 use super::rebalance::rebalance;
@@ -13,7 +13,7 @@ use crate::facts::sidecars;
 use crate::orchestrate::Filled;
 use crate::orchestrate::dependencies::{missing_primary, unmet_dependency};
 use crate::orchestrate::{evict, first_run, reap};
-use crate::plan::builder::PlanBuilder;
+use crate::plan::builder::{PlanBuilder, UnmetDependency};
 use crate::stack_removal;
 use crate::volumes::operations::release_point;
 use crate::{
@@ -47,19 +47,20 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     let mut builder = PlanBuilder::new(view, ids, now);
     builder.clock_ahead = dirty.clock_ahead;
     builder.examined = work.examined;
-    let mut rest = Work::default();
-    allocate_networks(&mut builder, &work, &mut rest);
+    // What does not fit into this plan, or waits for an event.
+    let mut deferred = Work::default();
+    allocate_networks(&mut builder, &work, &mut deferred);
     restore::release_devices(&mut builder);
     let evicting = evict(&mut builder, &mut work);
     let add_specs = deployment::restore::add_specs;
     dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes, add_specs));
-    plan_services(&mut builder, &mut work, &mut rest);
-    go_on_filling(&mut builder, &work, &mut rest);
+    plan_services(&mut builder, &mut work, &mut deferred);
+    continue_scale_ups(&mut builder, &work, &mut deferred);
     // Evictions are only known in this round. If the plan was full before all services of a node
     // were planned, examine the node again.
     for (node, services) in evicting {
-        if services.iter().any(|service| rest.services.contains(service)) {
-            rest.nodes.insert(node);
+        if services.iter().any(|service| deferred.services.contains(service)) {
+            deferred.nodes.insert(node);
         }
     }
     if work.capacity_changed {
@@ -76,60 +77,65 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     }
     // Last, because the other groups expect the present spec of the proxy.
     proxy::plan(&mut builder);
-    rest.postponed = builder.take_left();
-    rest.short = builder.take_short();
-    rest.awaited = builder.take_awaited();
+    deferred.postponed = builder.take_postponed();
+    deferred.short = builder.take_short();
+    deferred.awaited = builder.take_awaited();
     let (mut plan, wakes) = builder.finish();
-    dirty.keep(rest, wakes);
-    plan.wake_at = plan.wake_at.into_iter().chain(dirty.wake_at()).min();
+    dirty.keep(deferred, wakes);
+    plan.wake_at = [plan.wake_at, dirty.wake_at()].into_iter().flatten().min();
     plan
 }
 
 /// Allocates for networks, and gives nodes their addresses on the ingress network.
-fn allocate_networks(builder: &mut PlanBuilder<'_>, work: &Work, rest: &mut Work) {
+fn allocate_networks(builder: &mut PlanBuilder<'_>, work: &Work, deferred: &mut Work) {
     for id in &work.networks {
         let Some(network) = builder.view.network(id).cloned() else { continue };
         if !builder.fits(|builder| allocate::network(builder, &network)) {
-            rest.networks.insert(*id);
+            deferred.networks.insert(*id);
         }
     }
     for id in work.nodes.iter().chain(&work.unaddressed) {
         let Some(node) = builder.view.node(id).cloned() else { continue };
         if !builder.fits(|builder| allocate::node(builder, &node)) {
-            rest.unaddressed.insert(*id);
+            deferred.unaddressed.insert(*id);
         }
     }
 }
 
-/// Evicts tasks that exceed the resources of their nodes. Returns the affected services by node.
+/// Evicts tasks that exceed the resources of their nodes, and adds their services to `work`. Returns
+/// these services by node.
 fn evict(builder: &mut PlanBuilder<'_>, work: &mut Work) -> Vec<(NodeId, Vec<ServiceId>)> {
-    let nodes = std::mem::take(&mut work.nodes).into_iter();
-    let evicting: Vec<_> = nodes.map(|node| (node, evict::node(builder, node))).collect();
-    work.services.extend(evicting.iter().flat_map(|(_, services)| services));
+    let mut evicting = Vec::new();
+    for node in std::mem::take(&mut work.nodes) {
+        let services = evict::node(builder, node);
+        work.services.extend(&services);
+        evicting.push((node, services));
+    }
     evicting
 }
 
-/// Plans the marked tasks, services and slots. Those that do not fit into the plan go to `rest`.
-fn plan_services(builder: &mut PlanBuilder<'_>, work: &mut Work, rest: &mut Work) {
-    let slots = complete(builder.view, work);
-    // A removed service can have tasks for many plans, so a round does not visit the rest.
+/// Plans the marked tasks, services and slots. Those that do not fit into the plan go to `deferred`.
+fn plan_services(builder: &mut PlanBuilder<'_>, work: &mut Work, deferred: &mut Work) {
+    let slots = resolve_marks(builder.view, work);
+    // A removed service can have tasks for many plans, so a round stops at the first that does not fit.
     while let Some(task) = work.loose.first().copied()
         && builder.fits(|builder| plan_loose(builder, task))
     {
         work.loose.pop_first();
     }
-    rest.loose = std::mem::take(&mut work.loose);
+    deferred.loose = std::mem::take(&mut work.loose);
     for service in &work.services {
         if !builder.fits(|builder| plan_service(builder, *service)) {
+            // If only new slots are left, the next round continues with them.
             match builder.take_fill(*service) {
-                Some(fill) => _ = rest.fills.insert(*service, fill),
-                None => _ = rest.services.insert(*service),
+                Some(fill) => _ = deferred.fills.insert(*service, fill),
+                None => _ = deferred.services.insert(*service),
             }
         }
     }
     for (service, node) in slots {
         if !builder.fits(|builder| plan_slot(builder, service, node)) {
-            rest.slots.insert((service, node));
+            deferred.slots.insert((service, node));
         }
     }
 }
@@ -147,25 +153,31 @@ fn place_waiting(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
 
 /// Replaces marks by the objects that must be planned: a removed service by its tasks, and a slot
 /// by its whole service if they depend on each other. Returns the slots that can be planned alone.
-fn complete(view: &Snapshot, work: &mut Work) -> Vec<(ServiceId, NodeId)> {
-    let part = |&(service, node): &(ServiceId, NodeId)| is_part_of_more(view, service, node);
-    let slots = std::mem::take(&mut work.slots);
-    let (whole, mut slots): (Vec<_>, Vec<_>) = slots.into_iter().partition(part);
-    work.services.extend(whole.into_iter().map(|(service, _)| service));
-    slots.retain(|(service, _)| !work.services.contains(service));
-    work.services.retain(|service| {
-        let is_there = view.service(service).is_some();
-        if !is_there {
-            work.loose.extend(view.tasks_of_service(service).map(|task| task.id));
+fn resolve_marks(view: &Snapshot, work: &mut Work) -> Vec<(ServiceId, NodeId)> {
+    let mut slots = Vec::new();
+    for (service, node) in std::mem::take(&mut work.slots) {
+        if needs_whole_service(view, service, node) {
+            work.services.insert(service);
+        } else {
+            slots.push((service, node));
         }
-        is_there
-    });
+    }
+    // Planning a service covers its slots.
+    slots.retain(|(service, _)| !work.services.contains(service));
+    // The tasks of a removed service are planned one by one.
+    let removed: Vec<ServiceId> =
+        work.services.iter().copied().filter(|id| view.service(id).is_none()).collect();
+    for service in removed {
+        work.services.remove(&service);
+        work.loose.extend(view.tasks_of_service(&service).map(|task| task.id));
+    }
     slots
 }
 
 /// Fills more slots of services that have no other mark.
-fn go_on_filling(builder: &mut PlanBuilder<'_>, work: &Work, rest: &mut Work) {
+fn continue_scale_ups(builder: &mut PlanBuilder<'_>, work: &Work, deferred: &mut Work) {
     for (service, fill) in &work.fills {
+        // Planning the whole service has replaced the cursor.
         if work.services.contains(service) {
             continue;
         }
@@ -176,12 +188,13 @@ fn go_on_filling(builder: &mut PlanBuilder<'_>, work: &Work, rest: &mut Work) {
         };
         match filled {
             Filled::Whole => {}
-            Filled::Part(fill) => _ = rest.fills.insert(*service, fill),
-            Filled::Changed => _ = rest.services.insert(*service),
+            Filled::Part(fill) => _ = deferred.fills.insert(*service, fill),
+            Filled::Changed => _ = deferred.services.insert(*service),
         }
     }
 }
 
+/// Plans a service with all its tasks.
 fn plan_service(builder: &mut PlanBuilder<'_>, service: ServiceId) {
     let tasks = builder.view.tasks_of_service(&service).cloned().collect();
     plan_tasks(builder, service, None, tasks);
@@ -195,7 +208,7 @@ fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
 
 /// True if the slot cannot be planned alone, because an update is running or may start, because the
 /// service is a job, or because it is stopped or removed.
-fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
+fn needs_whole_service(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
     let Some(service) = view.service(&id) else { return true };
     if service.removal.is_some() || service.run_state != RunState::Started {
         return true;
@@ -214,46 +227,55 @@ fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
     false
 }
 
+/// Runs the stages for a service: reaping, allocation and orchestration. Then passes its waiting tasks to
+/// the scheduler. With `only`, `tasks` are those of a global service on that node.
 fn plan_tasks(
     builder: &mut PlanBuilder<'_>,
-    service: ServiceId,
+    id: ServiceId,
     only: Option<NodeId>,
     mut tasks: Vec<Arc<Task>>,
 ) {
     builder.examined += 1 + tasks.len();
-    if stack_removal::finish(builder, service) {
+    // The service is being removed with its stack.
+    if stack_removal::finish(builder, id) {
         return;
     }
     reap::service(builder, &mut tasks);
     builder.under_review.extend(tasks.iter().filter(|it| it.is_under_review()).map(|it| it.id));
-    if let Some(found) = builder.view.service(&service).cloned() {
-        first_run::decide(builder, &found, &tasks);
-        match allocate::service(builder, &found) {
+    if let Some(service) = builder.view.service(&id).cloned() {
+        first_run::decide(builder, &service, &tasks);
+        match allocate::service(builder, &service) {
             // The change of the endpoint will mark the service again.
             Allocated::Changed => return,
-            Allocated::Missing(missing) => builder.lack(ObjectId::Service(service), missing),
+            Allocated::Missing(missing) => builder.lack(ObjectId::Service(id), missing),
             Allocated::Ready => {}
         }
-        if orchestrate::run_state::holds(builder, &found, &tasks) {
+        // The service is stopped, or a stop or a start is under way.
+        if orchestrate::run_state::holds(builder, &service, &tasks) {
             return;
         }
-        let unmet = deployment::jobs::cancellation(builder.view, &found)
-            .or_else(|| release_point::awaited(builder.view, &found))
-            .or_else(|| unmet_dependency(builder.view, &found))
-            .or_else(|| missing_primary(builder.view, &found));
-        if let Some(unmet) = unmet {
-            builder.hold_back(service, unmet);
+        if let Some(unmet) = first_unmet_dependency(builder.view, &service) {
+            builder.hold_back(id, unmet);
         }
-        volumes::holders::record(builder, &found);
-        if sidecars::primary_names(&found).next().is_some() {
-            builder.follow(service);
+        volumes::holders::record(builder, &service);
+        // A sidecar is planned again when its primary makes progress.
+        if sidecars::primary_names(&service).next().is_some() {
+            builder.follow(id);
         }
     }
     allocate::tasks(builder, &tasks);
-    orchestrate::service(builder, service, only, &tasks);
+    orchestrate::service(builder, id, only, &tasks);
     for task in &tasks {
         schedule::enqueue(builder, task);
     }
+}
+
+/// The first reason why new tasks of the service must wait.
+fn first_unmet_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
+    deployment::jobs::cancellation(view, service)
+        .or_else(|| release_point::awaited(view, service))
+        .or_else(|| unmet_dependency(view, service))
+        .or_else(|| missing_primary(view, service))
 }
 
 /// Plans a task without a service, or with a removed one.
@@ -261,6 +283,7 @@ fn plan_loose(builder: &mut PlanBuilder<'_>, task: TaskId) {
     let Some(task) = builder.view.task(&task) else { return };
     builder.examined += 1;
     reap::loose(builder, task);
+    // The task has outlived its service.
     if let Some(service) = task.service() {
         return orchestrate::left_over(builder, service, task);
     }

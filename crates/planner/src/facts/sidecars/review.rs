@@ -8,7 +8,8 @@ use swarm_types::spec::sidecar::{MAX_CHAIN, SHAREABLE, service_of};
 use super::{chain, sidecars_of};
 use crate::facts::sidecar_refusal::SidecarRefusal;
 
-/// Reviews the spec of a service, and returns warnings. `old` is its present spec; `None` for a new service.
+/// Reviews the spec of a service, and returns the new warnings. `old` is its present spec;
+/// `None` for a new service.
 ///
 /// # Errors
 ///
@@ -19,67 +20,104 @@ pub fn review_sidecars(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
 ) -> Result<Vec<String>, SidecarRefusal> {
-    let known = old.map(|old| faults(view, old)).unwrap_or_default();
-    if let Some(fault) = faults(view, new).into_iter().find(|it| !known.contains(it)) {
+    let old_faults = old.map(|old| faults(view, old)).unwrap_or_default();
+    if let Some(fault) = faults(view, new).into_iter().find(|fault| !old_faults.contains(fault)) {
         return Err(fault);
     }
-    if let Some(primary) = chain(view, new).first().map(|it| &it.spec)
-        && let Some((wanted, limit)) = replicas(new).zip(replicas(primary))
-        && wanted > limit.max(old.and_then(replicas).unwrap_or(1))
-    {
-        let name = &primary.annotations.name;
-        return Err(SidecarRefusal::TooManyReplicas { primary: name.to_owned(), limit, wanted });
-    }
-    let known = old.map(|old| warnings(view, old)).unwrap_or_default();
-    Ok(warnings(view, new).into_iter().filter(|it| !known.contains(it)).collect())
+    check_replicas(view, old, new)?;
+    let old_warnings = old.map(|old| warnings(view, old)).unwrap_or_default();
+    Ok(warnings(view, new).into_iter().filter(|warning| !old_warnings.contains(warning)).collect())
 }
 
+/// Refuses to scale a sidecar up beyond its primary.
+fn check_replicas(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), SidecarRefusal> {
+    let Some(primary) = chain(view, new).first().copied() else { return Ok(()) };
+    let (Some(wanted), Some(limit)) = (replicas(new), replicas(&primary.spec)) else {
+        return Ok(());
+    };
+    // A sidecar may keep its replicas, and a new one may have one even if its primary has none.
+    let always_allowed = old.and_then(replicas).unwrap_or(1);
+    if wanted <= limit || wanted <= always_allowed {
+        return Ok(());
+    }
+    let name = primary.spec.annotations.name.clone();
+    Err(SidecarRefusal::TooManyReplicas { primary: name, limit, wanted })
+}
+
+/// Why the service's sidecars cannot join it, and why it cannot join its own primary.
 fn faults(view: &Snapshot, spec: &ServiceSpec) -> Vec<SidecarRefusal> {
-    let sidecars = sidecars_of(view, spec).into_iter();
-    let mut faults: Vec<_> = sidecars.filter_map(|it| mismatch(&it.spec, spec)).collect();
-    let Some(name) = spec.task.primary() else { return faults };
-    let above = chain(view, spec);
-    let is_cycle = above.iter().any(|it| it.spec.task.is_sidecar_of(&spec.annotations.name));
-    faults.extend(match above.first() {
-        None => Some(SidecarRefusal::NoPrimary { primary: name.to_owned() }),
-        Some(_) if is_cycle => Some(SidecarRefusal::Cycle { primary: name.to_owned() }),
-        Some(_) if above.len() >= MAX_CHAIN => {
-            Some(SidecarRefusal::LongChain { primary: name.to_owned(), limit: MAX_CHAIN })
-        }
-        Some(primary) => mismatch(spec, &primary.spec),
-    });
+    let mut faults = Vec::new();
+    for sidecar in sidecars_of(view, spec) {
+        faults.extend(mismatch(&sidecar.spec, spec));
+    }
+    faults.extend(fault_as_sidecar(view, spec));
     faults
+}
+
+/// Why the service cannot join its primary; `None` if it can, or is no sidecar.
+fn fault_as_sidecar(view: &Snapshot, spec: &ServiceSpec) -> Option<SidecarRefusal> {
+    let name = spec.task.primary()?;
+    let primaries = chain(view, spec);
+    let Some(primary) = primaries.first() else {
+        return Some(SidecarRefusal::NoPrimary { primary: name.to_owned() });
+    };
+    if primaries.iter().any(|above| above.spec.task.is_sidecar_of(&spec.annotations.name)) {
+        return Some(SidecarRefusal::Cycle { primary: name.to_owned() });
+    }
+    if primaries.len() >= MAX_CHAIN {
+        return Some(SidecarRefusal::LongChain { primary: name.to_owned(), limit: MAX_CHAIN });
+    }
+    mismatch(spec, &primary.spec)
 }
 
 /// Why the tasks of `sidecar` cannot join those of `primary`.
 fn mismatch(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<SidecarRefusal> {
-    let own = &sidecar.annotations.name;
-    let name = &primary.annotations.name;
-    let joins_ipc = service_of(&sidecar.task.container()?.ipc).is_some();
-    let is_shareable = [SHAREABLE, "host"].contains(&primary.task.container()?.ipc.as_str());
-    let is_any_task = matches!(sidecar.mode, ServiceMode::ReplicatedJob { .. });
-    let refusal = if primary.mode.is_job() && sidecar.task.container()?.target_task.is_none() {
-        SidecarRefusal::PrimaryIsJob { sidecar: own.to_owned(), primary: name.to_owned() }
-    } else if sidecar.mode.is_global() != primary.mode.is_global() && !is_any_task {
-        SidecarRefusal::DifferentModes { sidecar: own.to_owned(), primary: name.to_owned() }
-    } else if joins_ipc && !is_shareable {
-        SidecarRefusal::PrivateIpc { sidecar: own.to_owned(), primary: name.to_owned() }
-    } else if primary.depends_on.iter().any(|it| it.service.eq_ignore_ascii_case(own)) {
-        SidecarRefusal::PrimaryWaits { sidecar: own.to_owned(), primary: name.to_owned() }
-    } else {
-        return None;
-    };
-    Some(refusal)
+    let sidecar_container = sidecar.task.container()?;
+    let primary_container = primary.task.container()?;
+    let names = || (sidecar.annotations.name.clone(), primary.annotations.name.clone());
+    // Only a sidecar that names one task, as `swarm debug` does, may join a job.
+    if primary.mode.is_job() && sidecar_container.target_task.is_none() {
+        let (sidecar, primary) = names();
+        return Some(SidecarRefusal::PrimaryIsJob { sidecar, primary });
+    }
+    // Tasks are paired by slot or by node, but a replicated job joins any task.
+    let joins_any_task = matches!(sidecar.mode, ServiceMode::ReplicatedJob { .. });
+    if sidecar.mode.is_global() != primary.mode.is_global() && !joins_any_task {
+        let (sidecar, primary) = names();
+        return Some(SidecarRefusal::DifferentModes { sidecar, primary });
+    }
+    let joins_ipc = service_of(&sidecar_container.ipc).is_some();
+    let is_ipc_shareable = [SHAREABLE, "host"].contains(&primary_container.ipc.as_str());
+    if joins_ipc && !is_ipc_shareable {
+        let (sidecar, primary) = names();
+        return Some(SidecarRefusal::PrivateIpc { sidecar, primary });
+    }
+    // Each would wait for the other to start.
+    let sidecar_name = &sidecar.annotations.name;
+    if primary.depends_on.iter().any(|link| link.service.eq_ignore_ascii_case(sidecar_name)) {
+        let (sidecar, primary) = names();
+        return Some(SidecarRefusal::PrimaryWaits { sidecar, primary });
+    }
+    None
 }
 
+/// The warnings about the service and its primary, then about the service and each of its sidecars.
 fn warnings(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
-    let as_sidecar = chain(view, spec).into_iter().take(1).map(|it| (spec, &it.spec));
-    let as_primary = sidecars_of(view, spec).into_iter().map(|it| (&it.spec, spec));
     let mut warnings = Vec::new();
-    for (sidecar, primary) in as_sidecar.chain(as_primary) {
+    let mut review_pair = |sidecar: &ServiceSpec, primary: &ServiceSpec| {
         warnings.extend(replicas_warning(sidecar, primary));
         warnings.extend(order_warning(sidecar, primary));
         warnings.extend(host_access_warning(sidecar, primary));
+    };
+    if let Some(primary) = chain(view, spec).first() {
+        review_pair(spec, &primary.spec);
+    }
+    for sidecar in sidecars_of(view, spec) {
+        review_pair(&sidecar.spec, spec);
     }
     warnings
 }
@@ -91,11 +129,12 @@ fn replicas_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<Stri
     if tasks == slots || tasks == 0 {
         return None;
     }
-    let own = &sidecar.annotations.name;
-    let name = &primary.annotations.name;
+    let sidecar_name = &sidecar.annotations.name;
+    let primary_name = &primary.annotations.name;
     Some(format!(
-        "service {name} has {slots} replicas and its sidecar {own} has {tasks}: each task \
-         of {own} needs its own task of {name}; scale both to the same number"
+        "service {primary_name} has {slots} replicas and its sidecar {sidecar_name} has \
+         {tasks}: each task of {sidecar_name} needs its own task of {primary_name}; scale both to \
+         the same number"
     ))
 }
 
@@ -104,11 +143,11 @@ fn order_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String>
     if primary.update.as_ref()?.order != UpdateOrder::StartFirst || sidecar.mode.is_job() {
         return None;
     }
-    let own = &sidecar.annotations.name;
-    let name = &primary.annotations.name;
+    let sidecar_name = &sidecar.annotations.name;
+    let primary_name = &primary.annotations.name;
     Some(format!(
-        "service {name} has the sidecar {own}, so its old task stops first, despite the \
-         order start-first"
+        "service {primary_name} has the sidecar {sidecar_name}, so its old task stops first, \
+         despite the order start-first"
     ))
 }
 
@@ -118,11 +157,14 @@ fn host_access_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<S
     if !joins_pid || !service_host_access(sidecar).is_empty() {
         return None;
     }
-    let own = &sidecar.annotations.name;
-    let name = &primary.annotations.name;
+    let sidecar_name = &sidecar.annotations.name;
+    let primary_name = &primary.annotations.name;
     let reaches_host = service_host_access(primary).iter().any(|access| access.is_escape);
     reaches_host.then(|| {
-        format!("service {own} sees the processes of service {name}, which has host access")
+        format!(
+            "service {sidecar_name} sees the processes of service {primary_name}, which has host \
+             access"
+        )
     })
 }
 

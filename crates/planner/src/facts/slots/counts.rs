@@ -50,6 +50,7 @@ impl<'v> ServiceSlots<'v> {
         self.everywhere().filter(|slot| slot.tasks.iter().any(|task| matches(task))).count() as u64
     }
 
+    /// Whether the task serves, or has completed its part of a job.
     fn counts_as_running(&self, task: &Task) -> bool {
         if serves(self.view, task) {
             return true;
@@ -58,6 +59,7 @@ impl<'v> ServiceSlots<'v> {
         self.service.job.is_some() && task.wanted() && task.status.state == TaskState::Complete
     }
 
+    /// Whether the task has the service's current spec.
     fn counts_as_updated(&self, task: &Task) -> bool {
         // No update replaces the tasks of a job's run, although they may have an earlier spec.
         if self.service.job.is_some() {
@@ -66,6 +68,7 @@ impl<'v> ServiceSlots<'v> {
         self.is_current(task)
     }
 
+    /// See [`TaskCounts::desired`].
     fn desired_tasks(&self) -> u64 {
         if self.service.is_stopped() && self.service.job.is_none() {
             return 0;
@@ -81,6 +84,7 @@ impl<'v> ServiceSlots<'v> {
         }
     }
 
+    /// See [`TaskCounts::outdated`]. A task without a container counts under the empty name.
     fn outdated_by_image(&self) -> BTreeMap<String, u64> {
         let mut outdated = BTreeMap::new();
         for task in self.everywhere().flat_map(|slot| slot.wanted()) {
@@ -93,10 +97,12 @@ impl<'v> ServiceSlots<'v> {
         outdated
     }
 
+    /// Whether the service is a one-shot that is not a job, and all its slots have completed.
     fn is_completed_one_shot(&self) -> bool {
         if self.service.job.is_some() || self.service.kind != ServiceKind::OneShot {
             return false;
         }
-        self.everywhere().next().is_some() && self.everywhere().all(|slot| self.is_completed(slot))
+        let has_slots = self.everywhere().next().is_some();
+        has_slots && self.everywhere().all(|slot| self.is_completed(slot))
     }
 }

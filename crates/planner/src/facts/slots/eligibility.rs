@@ -26,6 +26,7 @@ pub(crate) enum Eligibility {
     Gone,
 }
 
+/// Whether the node runs a task with this spec. `node` is `None` if it was removed.
 pub(crate) fn standing(
     constraints: &Constraints,
     spec: &TaskSpec,
@@ -58,12 +59,17 @@ pub(crate) fn standing(
 pub(crate) fn global_slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeId>> {
     let constraints = &constraints_of(view, service);
     let spec = &service.spec.task;
-    let with = |wanted: Eligibility| {
-        view.nodes().filter(move |node| standing(constraints, spec, Some(node)) == wanted)
-    };
-    let serving: BTreeSet<NodeId> = with(Eligibility::Serves).map(|node| node.id).collect();
-    let may_return = || with(Eligibility::Paused).any(|node| constraints.met_by(node));
-    (!serving.is_empty() || may_return()).then_some(serving)
+    let eligibility = |node: &Node| standing(constraints, spec, Some(node));
+    let serving = view.nodes().filter(|node| eligibility(node) == Eligibility::Serves);
+    let ids: BTreeSet<NodeId> = serving.map(|node| node.id).collect();
+    if !ids.is_empty() {
+        return Some(ids);
+    }
+    // A node that is down counts as paused whatever its labels are, so check the constraints too.
+    let may_return = view
+        .nodes()
+        .any(|node| eligibility(node) == Eligibility::Paused && constraints.met_by(node));
+    may_return.then(BTreeSet::new)
 }
 
 /// The constraints of the service's current spec, with those of its sidecars.

@@ -46,7 +46,7 @@ impl<'v> Obstacle<'v> {
         matches!(self, Self::GivenUp(_) | Self::Stopped)
     }
 
-    /// The fault, if it says more than the state of the slot's task.
+    /// Like [`Self::fault`], but without the notes on a normal start or drain, which the task's state shows.
     pub(crate) fn reason(&self) -> Option<Fault> {
         match self {
             Self::Draining(_) => None,
@@ -62,9 +62,13 @@ impl<'v> Obstacle<'v> {
             Self::Unplaced(task) | Self::Starting(task) => {
                 fault_of(task).or_else(|| phase(task).map(Fault::note))
             }
-            Self::Retrying { failed, next } => next
-                .and_then(fault_of)
-                .or_else(|| Some(TaskFault::LastTry { cause: cause(failed) }.to_fault())),
+            Self::Retrying { failed, next } => {
+                // What holds up the next task is newer than the failure.
+                if let Some(fault) = next.and_then(fault_of) {
+                    return Some(fault);
+                }
+                Some(TaskFault::LastTry { cause: cause(failed) }.to_fault())
+            }
             Self::GivenUp(task) => {
                 Some(TaskFault::RestartsExhausted { cause: cause(task) }.to_fault())
             }
@@ -81,6 +85,7 @@ fn fault_of(task: &Task) -> Option<Fault> {
     task.status.fault.as_ref().map(TaskFault::to_fault)
 }
 
+/// What the task is doing, as a note for the user; `None` until it has a node.
 fn phase(task: &Task) -> Option<&'static str> {
     Some(match task.status.state {
         TaskState::Running if task.status.stopping => "a task is unhealthy",
@@ -94,7 +99,8 @@ fn phase(task: &Task) -> Option<&'static str> {
     })
 }
 
-/// Viewers read this text, so it must not quote the command, which may have a password.
+/// Says whose health check a starting task waits for. Viewers read this text, so it must not quote the
+/// command, which may have a password.
 fn awaited_check(task: &Task) -> &'static str {
     let in_spec = task.spec().container().and_then(|it| it.healthcheck.as_ref());
     if in_spec.is_some_and(|it| !it.test.is_empty()) {
@@ -118,8 +124,12 @@ impl<'v> ServiceSlots<'v> {
     /// The oldest gap that a fault has caused, or else the oldest one. `None` if the service has enough tasks.
     pub(crate) fn worst_gap(&self, now: ClusterTime) -> Option<(&Slot<'v>, Gap<'v>)> {
         let gaps = self.all.iter().filter_map(|slot| Some((slot, self.gap(slot, now)?)));
+        // `false` sorts first, so faults come before expected gaps.
         let worst = gaps.min_by_key(|(_, gap)| (gap.obstacle.is_expected(), gap.since))?;
-        (self.without_gap(now) < self.desired).then_some(worst)
+        if self.without_gap(now) >= self.desired {
+            return None;
+        }
+        Some(worst)
     }
 
     /// Why the slot is not ready; `None` if it is, or has no task of the current spec yet.
@@ -127,49 +137,54 @@ impl<'v> ServiceSlots<'v> {
         if self.is_ready(slot) {
             return None;
         }
-        // New labels replace no task, but they can remove the cause of a failure.
         let labels = &self.service.spec.annotations.labels;
         let mut tasks = self.fresh(slot);
         tasks.retain(|task| {
             if task.ended_by_itself() {
+                // New labels replace no task, but they can remove the cause of a failure.
                 task.template.service_annotations.labels == *labels
             } else {
+                // A task that the managers have stopped says nothing about the spec.
                 task.wanted()
             }
         });
         self.gap_among(slot, &tasks, now)
     }
 
-    /// Judges the slot by some of its `tasks`.
+    /// Finds the gap of a slot in which none of `tasks` serves. The newest wanted task decides, or else the
+    /// newest one. `None` if there is no task, or the slot has done its work.
     fn gap_among(&self, slot: &Slot<'v>, tasks: &[&'v Task], now: ClusterTime) -> Option<Gap<'v>> {
         let view = self.view;
-        let task = *tasks.iter().rfind(|task| task.wanted()).or(tasks.last())?;
+        let newest_wanted = tasks.iter().rfind(|task| task.wanted());
+        let task = *newest_wanted.or(tasks.last())?;
         let gap = |since, obstacle| Some(Gap { since, obstacle });
         let awaited = self.awaited_by(slot, task);
         let drain = Drain::current(view, awaited.iter().copied(), now);
+        // The scheduler has found no node, and no draining task is about to free one.
         if drain.is_none() && self.finds_no_node(slot, task) {
             return gap(task.meta.created_at, Obstacle::Unplaced(task));
         }
-        let is_held = slot.wanted().next().is_some();
+        let has_wanted_task = slot.wanted().next().is_some();
         // The stack was stopped, and the slot gets its next task after the start.
         let has_stopped_with_stack =
             task.desired_reason == Some(Reason::StackStopped) && !task.ended_by_itself();
-        if !is_held && has_stopped_with_stack {
+        if !has_wanted_task && has_stopped_with_stack {
             return gap(self.service.started_at, Obstacle::Starting(task));
         }
-        if let Some(last) = last_attempt(tasks, task) {
-            let next = (task.id != last.id).then_some(task);
+        if let Some(attempt) = last_attempt(tasks, task) {
+            let next = (task.id != attempt.id).then_some(task);
             // Once the next task has run, an earlier failure is over.
-            if self.rule.is_failure(last) && !next.is_some_and(Task::has_run) {
-                let obstacle = if is_held {
-                    Obstacle::Retrying { failed: last, next }
+            let has_recovered = next.is_some_and(Task::has_run);
+            if self.rule.is_failure(attempt) && !has_recovered {
+                let obstacle = if has_wanted_task {
+                    Obstacle::Retrying { failed: attempt, next }
                 } else {
-                    Obstacle::GivenUp(last)
+                    Obstacle::GivenUp(attempt)
                 };
-                return gap(last.status.applied_at, obstacle);
+                return gap(attempt.status.applied_at, obstacle);
             }
             // The slot has done its work.
-            if self.rule.may_complete && last.status.state == TaskState::Complete {
+            if self.rule.may_complete && attempt.status.state == TaskState::Complete {
                 return None;
             }
         }
@@ -177,8 +192,9 @@ impl<'v> ServiceSlots<'v> {
             return gap(task.meta.updated_at, Obstacle::NodeDown);
         }
         // A task that was stopped for an operation on its volume always gets a successor.
-        let is_resumed = task.desired_reason == Some(Reason::VolumeOperation);
-        if !is_held && !is_resumed && task.status.state.is_terminal() {
+        let gets_successor =
+            has_wanted_task || task.desired_reason == Some(Reason::VolumeOperation);
+        if task.status.state.is_terminal() && !gets_successor {
             return gap(task.status.applied_at, Obstacle::Stopped);
         }
         if let Some(drain) = drain {
@@ -197,8 +213,9 @@ impl<'v> ServiceSlots<'v> {
 
     /// Whether the slot's `task` has no node, and will not get one when its predecessor ends.
     fn finds_no_node(&self, slot: &Slot<'v>, task: &Task) -> bool {
-        if !task.wanted() || task.status.state >= TaskState::Assigned || task.status.fault.is_none()
-        {
+        let is_waiting = task.wanted() && task.status.state < TaskState::Assigned;
+        // Without a fault, the task has not been refused yet.
+        if !is_waiting || task.status.fault.is_none() {
             return false;
         }
         // A task that stops may hold the port or the memory that its successor needs.
@@ -212,16 +229,23 @@ impl<'v> ServiceSlots<'v> {
         if task.wanted() && task.has_run() {
             return task.status.applied_at;
         }
-        let drained = Drain::last(self.view, awaited.iter().copied()).map(|drain| drain.ends);
-        let chain = sidecars::task_chain(self.view, task);
-        let orders = chain.map(|link| link.desired_since.max(link.start_after));
-        orders.chain(drained).max().unwrap_or_default()
+        let mut since = task.desired_since;
+        // A sidecar cannot start before its primaries.
+        for link in sidecars::task_chain(self.view, task) {
+            since = since.max(link.desired_since).max(link.start_after);
+        }
+        if let Some(drain) = Drain::last(self.view, awaited.iter().copied()) {
+            since = since.max(drain.ends);
+        }
+        since
     }
 
     /// The tasks of the slot. A sidecar also waits for those of its primaries in the same slot.
     fn with_primaries(&self, slot: &Slot<'v>) -> Vec<&'v Task> {
-        let primaries = sidecars::chain(self.view, &self.service.spec).into_iter();
-        let theirs = primaries.flat_map(|it| tasks_in(self.view, it, slot.number, slot.node));
-        slot.tasks.iter().copied().chain(theirs).collect()
+        let mut tasks = slot.tasks.clone();
+        for primary in sidecars::chain(self.view, &self.service.spec) {
+            tasks.extend(tasks_in(self.view, primary, slot.number, slot.node));
+        }
+        tasks
     }
 }

@@ -1,7 +1,6 @@
 //! Time that the user has granted in a spec. No deadline counts it, and no problem is reported during it.
 
 use std::fmt;
-use std::iter::successors;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -25,15 +24,21 @@ pub(crate) fn start_time(spec: &ServiceSpec) -> Duration {
 /// How long a task may take from its order to stop until its end. A primary ends after its sidecars,
 /// whichever of them gets its signal first.
 pub(crate) fn stop_time(view: &Snapshot, task: &Task) -> Duration {
-    let outlived = |task: &Task| {
-        let primary = view.task(&task.primary?)?;
-        (task.outlives_primary && !primary.wanted()).then_some(primary)
-    };
-    let earlier = successors(outlived(task), |it| outlived(it)).map(|it| it.spec().stop_time());
-    earlier.fold(with_sidecars(view, task), Duration::saturating_add)
+    let mut time = with_sidecars(view, task);
+    // A sidecar that outlives a stopping primary gets its signal only after that has exited.
+    let mut sidecar = task;
+    while let Some(primary) = sidecar.primary.and_then(|id| view.task(&id))
+        && sidecar.outlives_primary
+        && !primary.wanted()
+    {
+        time = time.saturating_add(primary.spec().stop_time());
+        sidecar = primary;
+    }
+    time
 }
 
-/// A task can only join an older one, so the recursion ends.
+/// The task's own stop time plus that of its slowest sidecar. A task can only join an older one, so the
+/// recursion ends.
 fn with_sidecars(view: &Snapshot, task: &Task) -> Duration {
     let sidecars = joined_tasks(view, task).into_iter().map(|it| with_sidecars(view, it));
     task.spec().stop_time().saturating_add(sidecars.max().unwrap_or_default())
@@ -65,7 +70,10 @@ impl<'v> Drain<'v> {
         if task.wanted() || !task.may_have_started() || view.is_lost(task) {
             return None;
         }
-        let time = Some(stop_time(view, task)).filter(|it| !it.is_zero())?;
+        let time = stop_time(view, task);
+        if time.is_zero() {
+            return None;
+        }
         let limit = task.desired_since.after(time.saturating_add(STOP_MARGIN));
         let ends = if task.may_run() { limit } else { limit.min(task.status.applied_at) };
         Some(Self { view, task, ends })

@@ -53,12 +53,13 @@ pub(crate) struct ServiceSlots<'v> {
 }
 
 impl<'v> ServiceSlots<'v> {
+    /// Sorts the service's tasks into slots, without those that are being removed or belong to an earlier run.
     pub(crate) fn of(view: &'v Snapshot, service: &'v Service) -> Self {
         let iteration = service.job.map(|job| job.iteration);
         let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
-        let counts =
+        let is_relevant =
             |task: &&Task| task.desired < TaskState::Remove && task.job_iteration == iteration;
-        let mut all = group(tasks.filter(counts));
+        let mut all = group(tasks.filter(is_relevant));
         let mut versions = BTreeMap::new();
         for task in all.iter().flat_map(|slot| &slot.tasks) {
             versions
@@ -71,11 +72,11 @@ impl<'v> ServiceSlots<'v> {
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { .. } => service.completions(),
             ServiceMode::Global | ServiceMode::GlobalJob => {
-                let nodes = global_slots(view, service);
-                is_unplaced = nodes.is_none();
-                let nodes = nodes.unwrap_or_default();
+                let placement = global_slots(view, service);
+                is_unplaced = placement.is_none();
+                let nodes = placement.unwrap_or_default();
                 let is_elsewhere =
-                    |it: &mut Slot<'_>| it.node.is_some_and(|id| !nodes.contains(&id));
+                    |slot: &mut Slot<'_>| slot.node.is_some_and(|id| !nodes.contains(&id));
                 elsewhere.extend(all.extract_if(.., is_elsewhere));
                 nodes.len() as u64
             }
@@ -93,10 +94,14 @@ impl<'v> ServiceSlots<'v> {
         match self.versions.get(&task.spec_version()) {
             Some(SpecDiff::Nothing) => true,
             Some(SpecDiff::Placement) => {
-                let node = task.node.and_then(|node| self.view.node(&node));
-                let constraints = || constraints_of(self.view, self.service);
-                !task.wanted() || node.is_some_and(|node| constraints().met_by(node))
+                // A stopped task need not move. Any other stays if its node still qualifies.
+                if !task.wanted() {
+                    return true;
+                }
+                let node = task.node.and_then(|id| self.view.node(&id));
+                node.is_some_and(|node| constraints_of(self.view, self.service).met_by(node))
             }
+            // A rotated secret or config does not make finished work run again.
             Some(SpecDiff::More) | None => task.has_finished_before_rotation(self.service),
         }
     }
@@ -109,7 +114,8 @@ impl<'v> ServiceSlots<'v> {
             if self.is_current(task) {
                 fresh.push(task);
             } else {
-                fresh.retain(|it| it.wanted());
+                // The stopped tasks before this one belong to an earlier release.
+                fresh.retain(|earlier| earlier.wanted());
             }
         }
         fresh
@@ -149,9 +155,11 @@ impl<'v> ServiceSlots<'v> {
     /// Number of serving slots. A global service serves on its former nodes until the new ones take over.
     pub(crate) fn serving(&self) -> u64 {
         let count =
-            |slots: &[Slot<'v>]| slots.iter().filter(|it| self.is_serving(it)).count() as u64;
+            |slots: &[Slot<'v>]| slots.iter().filter(|slot| self.is_serving(slot)).count() as u64;
         let own = count(&self.all);
-        own.max(self.desired.min(own + count(&self.elsewhere)))
+        // The former nodes only stand in for slots that are missing.
+        let missing = self.desired.saturating_sub(own);
+        own + missing.min(count(&self.elsewhere))
     }
 
     /// Number of ready slots.
@@ -199,18 +207,26 @@ impl<'v> ServiceSlots<'v> {
 
     /// The last task of each slot whose restart policy allows no further attempt with the current spec.
     pub(crate) fn exhausted(&self) -> impl Iterator<Item = &'v Task> {
-        let is_final = |task: &&Task| {
-            task.desired >= TaskState::Complete && task.ended_by_itself()
-                || restart::stays_interrupted(task)
-        };
-        let updated = self.all.iter().filter(|slot| self.outdated(slot).is_empty());
-        let last = updated.filter_map(|slot| {
-            let fresh = self.fresh(slot);
-            let have_ended = fresh.iter().all(|task| task.status.state.is_terminal());
-            if have_ended { fresh.last().copied() } else { None }
-        });
+        self.all.iter().filter_map(|slot| self.final_task(slot))
+    }
+
+    /// The slot's last task of the current spec, if all have ended and no other will follow.
+    fn final_task(&self, slot: &Slot<'v>) -> Option<&'v Task> {
+        // An update has yet to replace a task.
+        if !self.outdated(slot).is_empty() {
+            return None;
+        }
+        let fresh = self.fresh(slot);
+        if !fresh.iter().all(|task| task.status.state.is_terminal()) {
+            return None;
+        }
+        let last = *fresh.last()?;
         // A failed task that is still wanted may yet be replaced.
-        last.filter(is_final).filter(|task| !task.wanted() || !task.has_failed())
+        if last.wanted() && last.has_failed() {
+            return None;
+        }
+        let stays_ended = last.desired >= TaskState::Complete && last.ended_by_itself();
+        (stays_ended || restart::stays_interrupted(last)).then_some(last)
     }
 }
 
@@ -227,9 +243,12 @@ pub(crate) fn is_proven(task: &Task) -> bool {
 
 /// Whether the service starts no further task by itself, as a migration that has completed.
 pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
+    // Its schedule starts further runs.
+    if service.spec.is_scheduled() {
+        return false;
+    }
     let slots = ServiceSlots::of(view, service);
-    let ended = slots.ready().max(slots.exhausted().count() as u64);
-    !service.spec.is_scheduled()
-        && ended >= slots.desired
-        && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
+    let are_slots_done =
+        slots.ready() >= slots.desired || slots.exhausted().count() as u64 >= slots.desired;
+    are_slots_done && view.tasks_of_service(&service.id).all(|task| task.status.state.is_terminal())
 }

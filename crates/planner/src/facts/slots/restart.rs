@@ -27,6 +27,7 @@ pub(crate) enum Run {
     Job(u64),
 }
 
+/// The run of a task with this spec version. `iteration` is `None` unless it belongs to a job.
 pub(crate) fn run(spec_version: u64, iteration: Option<u64>) -> Run {
     iteration.map_or(Run::Spec(spec_version), Run::Job)
 }
@@ -60,23 +61,24 @@ impl Attempts {
     /// The attempts with that version of the spec, in that run of a job. `slot` has all tasks of
     /// the slot, oldest first. The successor of a stopped or interrupted task continues its attempt.
     fn of(slot: &[&Task], run: Run) -> Self {
-        let mut all = Self::default();
+        let mut attempts = Self::default();
         for task in slot.iter().filter(|task| run_of(task) == run) {
-            let count = task.earlier_attempts;
-            let starts = task.earlier_starts.clone();
-            all = all.max(Self { count, starts });
-            if is_excused(task) {
+            // The task remembers earlier attempts whose tasks may have been deleted.
+            let remembered =
+                Self { count: task.earlier_attempts, starts: task.earlier_starts.clone() };
+            attempts = attempts.max(remembered);
+            if ended_without_dependency(task) {
                 // The outage may also have caused the failures before the managers noticed it.
-                all = Self::default();
-            } else if task.ended_by_itself() && !is_restarted(task) && !is_host_oom(task) {
-                all.count += 1;
-                all.starts.push(task.started_at());
+                attempts = Self::default();
+            } else if uses_attempt(task) {
+                attempts.count += 1;
+                attempts.starts.push(task.started_at());
             }
         }
-        all
+        attempts
     }
 
-    /// The restarts to store in the next task of the slot.
+    /// The attempts to store in the next task of the slot, with the latest start times in the window.
     pub(crate) fn to_remember(
         slot: &[&Task],
         run: Run,
@@ -84,21 +86,26 @@ impl Attempts {
         now: ClusterTime,
     ) -> Self {
         let policy = policy(template);
+        // The attempts have no limit, so nothing counts them.
         if policy.max_attempts == 0 {
             return Self::default();
         }
         let Self { count, mut starts } = Self::of(slot, run);
-        starts.retain(|start| now.since(*start) <= policy.window);
-        starts.drain(..starts.len().saturating_sub(MAX_STARTS));
+        // Without a window, only the number of attempts matters.
         if policy.window.is_zero() {
-            starts.clear();
+            return Self { count, starts: Vec::new() };
         }
+        starts.retain(|start| now.since(*start) <= policy.window);
+        let surplus = starts.len().saturating_sub(MAX_STARTS);
+        starts.drain(..surplus);
         Self { count, starts }
     }
 
     /// Start times of the restarts, which are all attempts except the first.
     fn restarts(mut self) -> Vec<ClusterTime> {
-        if self.starts.len() as u64 == self.count && !self.starts.is_empty() {
+        // Old start times are dropped, so the first one is only there if all are.
+        let has_first_attempt = self.count > 0 && self.starts.len() as u64 == self.count;
+        if has_first_attempt {
             self.starts.remove(0);
         }
         self.starts
@@ -130,6 +137,7 @@ pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
         return true;
     }
     let attempts = Attempts::of(slot, run_of(task));
+    // Without a window all attempts count. The first one is no restart, hence `<=`.
     if policy.window.is_zero() {
         return attempts.count <= policy.max_attempts;
     }
@@ -149,17 +157,20 @@ fn restarts_in_window(task: &Task, attempts: Attempts, window: Duration, now: Cl
     } else {
         task.meta.updated_at
     };
-    let last = ended.min(now.after(MAX_CLOCK_SKEW));
+    let latest_start = ended.min(now.after(MAX_CLOCK_SKEW));
     let mut restarts = attempts.restarts();
-    restarts.retain(|start| *start <= last && ended.since(*start) <= window);
+    restarts.retain(|start| *start <= latest_start && ended.since(*start) <= window);
     restarts.dedup();
     restarts.len() as u64
 }
 
 /// True for a task that the planner stopped before it ran.
 pub(crate) fn was_cancelled(task: &Task) -> bool {
-    let is_unused = !task.ended_by_itself() && !task.has_run();
-    !task.wanted() && is_unused && !is_restarted(task) && !task.was_interrupted()
+    if task.wanted() || task.has_run() {
+        return false;
+    }
+    let has_other_cause = task.ended_by_itself() || is_restarted(task) || task.was_interrupted();
+    !has_other_cause
 }
 
 /// True if a drain or a node outage ended the task's process, whether or not the managers ordered the stop.
@@ -171,10 +182,14 @@ pub(crate) fn was_cut_off(task: &Task) -> bool {
 
 /// True for an interrupted task that was not replaced because its restart policy forbids it.
 pub(crate) fn stays_interrupted(task: &Task) -> bool {
+    if task.wanted() || !task.was_interrupted() {
+        return false;
+    }
     // A global service gets a new task on a node that returns after a drain.
-    let is_settled = !task.template.global || task.desired_reason == Some(Reason::TaskEnded);
-    let is_final = task.spec().restart.condition == RestartCondition::None && !is_restarted(task);
-    task.was_interrupted() && !task.wanted() && is_settled && is_final
+    if task.template.global && task.desired_reason != Some(Reason::TaskEnded) {
+        return false;
+    }
+    task.spec().restart.condition == RestartCondition::None && !is_restarted(task)
 }
 
 /// Whether the task uses no attempt because its host ran out of memory. It may be the one that leaks, so it
@@ -184,10 +199,17 @@ fn is_host_oom(task: &Task) -> bool {
     is_killed && task.has_failed() && task.template.service_annotations.fields.schedule.is_none()
 }
 
-fn is_excused(task: &Task) -> bool {
+/// Whether the task's end counts against the restart policy's limit.
+fn uses_attempt(task: &Task) -> bool {
+    task.ended_by_itself() && !is_restarted(task) && !is_host_oom(task)
+}
+
+/// Whether the task ended while a service that it depends on was away.
+fn ended_without_dependency(task: &Task) -> bool {
     task.desired_reason == Some(Reason::DependencyAway)
 }
 
+/// Whether the task was stopped for a reason that [always gives it a successor](is_unconditional).
 fn is_restarted(task: &Task) -> bool {
     task.desired == TaskState::Shutdown && is_unconditional(task, task.desired_reason)
 }

@@ -46,56 +46,66 @@ impl<'t> Slot<'t> {
         self.wanted().next().is_some() || self.is_exhausted(now)
     }
 
+    /// Whether the restart policy forbids a successor of the slot's last attempt.
     fn is_exhausted(&self, now: ClusterTime) -> bool {
-        // Skip tasks that were stopped before they ran, because they say nothing about the
-        // attempts.
-        let tried = self.tasks.iter().rfind(|task| !restart::was_cancelled(task));
-        tried.is_some_and(|newest| {
-            // For a global service, ignore a task that was stopped by the managers, because its
-            // node was drained, down or unsuitable at that time.
-            let counts = self.node.is_none()
-                || newest.ended_by_itself()
-                || restart::stays_interrupted(newest);
-            let is_retained = newest.desired < TaskState::Remove;
-            is_retained && counts && !restart::allowed(newest, &self.tasks, now, false)
-        })
+        // Skip tasks that were stopped before they ran, because they say nothing about the attempts.
+        let Some(last_tried) = self.tasks.iter().rfind(|task| !restart::was_cancelled(task)) else {
+            return false;
+        };
+        // The task is being removed, as after a scale-down.
+        if last_tried.desired >= TaskState::Remove {
+            return false;
+        }
+        // For a global service, ignore a task that was stopped by the managers, because its
+        // node was drained, down or unsuitable at that time.
+        let is_global = self.node.is_some();
+        let was_stopped = !last_tried.ended_by_itself() && !restart::stays_interrupted(last_tried);
+        if is_global && was_stopped {
+            return false;
+        }
+        let is_lost = false;
+        !restart::allowed(last_tried, &self.tasks, now, is_lost)
     }
 
     /// The only task that should run in the slot. Without such a task, the newest one. `None` if
     /// there are several.
     pub(crate) fn only(&self) -> Option<&'t Task> {
         let mut wanted = self.wanted();
-        match (wanted.next(), wanted.next()) {
-            (None, _) => self.newest(),
-            (only, None) => only,
-            _ => None,
+        let Some(first) = wanted.next() else { return self.newest() };
+        if wanted.next().is_some() {
+            return None;
         }
+        Some(first)
     }
 }
 
 /// Whether the managers have stopped a task, as for a drain, and its restart policy allows no other one.
+/// Always false for a global service, which gets a new task when the node is back.
 pub(crate) fn has_stopped_slot(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
+    if service.spec.mode.is_global() {
+        return false;
+    }
     let iteration = service.job.map(|job| job.iteration);
-    let tasks = view.tasks_of_service(&service.id).filter(|it| it.job_iteration == iteration);
+    let tasks = view.tasks_of_service(&service.id).filter(|task| task.job_iteration == iteration);
     let is_stopped = |slot: &Slot<'_>| {
-        slot.wanted().next().is_none()
-            && slot.is_exhausted(now)
-            && slot.newest().is_some_and(|it| !it.ended_by_itself())
+        let was_stopped = slot.newest().is_some_and(|task| !task.ended_by_itself());
+        was_stopped && slot.wanted().next().is_none() && slot.is_exhausted(now)
     };
-    !service.spec.mode.is_global() && group(tasks.map(AsRef::as_ref)).iter().any(is_stopped)
+    group(tasks.map(AsRef::as_ref)).iter().any(is_stopped)
 }
 
 /// Sorts the tasks of one service into slots, ordered by number or node. The tasks of each slot must come
 /// oldest first.
 pub(crate) fn group<'t>(tasks: impl Iterator<Item = &'t Task>) -> Vec<Slot<'t>> {
-    let mut tasks: Vec<&Task> = tasks.collect();
-    tasks.sort_by_key(|task| task.slot_key());
-    let slots = tasks.chunk_by(|left, right| left.slot_key() == right.slot_key());
-    let slot = |tasks: &[&'t Task]| {
-        let (number, node) = tasks.first()?.slot_key();
-        Some(Slot { number, node, tasks: tasks.to_vec() })
-    };
-    slots.filter_map(slot).collect()
+    let mut sorted: Vec<&Task> = tasks.collect();
+    sorted.sort_by_key(|task| task.slot_key());
+    let mut slots = Vec::new();
+    for of_slot in sorted.chunk_by(|left, right| left.slot_key() == right.slot_key()) {
+        let Some(oldest) = of_slot.first() else { continue };
+        let (number, node) = oldest.slot_key();
+        slots.push(Slot { number, node, tasks: of_slot.to_vec() });
+    }
+    slots
 }
 
 /// The slots of a replicated service or job, by number.

@@ -51,38 +51,45 @@ pub(super) struct Members<'v> {
 }
 
 impl<'v> Members<'v> {
+    /// The members of the service, including those that have no task yet.
     pub(super) fn of(view: &'v Snapshot, service: &'v Service, now: ClusterTime) -> Self {
         let mut slots = BTreeMap::<u64, Vec<&'v Task>>::new();
         for task in view.tasks_of_service(&service.id).filter(|it| it.desired < TaskState::Remove) {
             slots.entry(task.slot).or_default().push(task);
         }
-        // The new slots of a scale-up have no task yet.
+        // The new slots of a scale-up have no task yet. A plan fills at most `MAX_CHANGES` of them.
         let count = service.spec.member_count();
         for number in (1..=count).take(slots.len() + MAX_CHANGES) {
-            if count > slots.len() as u64 {
-                slots.entry(number).or_default();
+            if slots.len() as u64 >= count {
+                break;
             }
+            slots.entry(number).or_default();
         }
         Self { view, service, now, slots }
     }
 
+    /// The unavailable members, ordered by slot.
     pub(super) fn absent(&self) -> Vec<Absence> {
         self.slots.iter().filter_map(|(slot, tasks)| self.absence(*slot, tasks)).collect()
     }
 
+    /// Why the member with these tasks is unavailable; `None` if it is available.
     fn absence(&self, slot: u64, tasks: &[&Task]) -> Option<Absence> {
-        let healthy = tasks.iter().find(|it| runs(self.view, it) && it.status.is_healthy());
-        let node = healthy.into_iter().chain(tasks.iter().rev()).find_map(|task| task.node);
-        let (outlook, why) = match (node.and_then(|id| self.node_fault(id)), healthy) {
-            (Some(why), _) => (Outlook::Lasting, why),
-            (None, Some(task)) => self.doubt(task)?,
-            (None, None) => {
-                self.outage(tasks, node.and_then(|id| self.view.node(&id)).map(AsRef::as_ref))
-            }
+        let healthy = tasks.iter().find(|task| runs(self.view, task) && task.status.is_healthy());
+        // The member is where its healthy task runs, or else where it last had a task.
+        let last_node = || tasks.iter().rev().find_map(|task| task.node);
+        let node = healthy.and_then(|task| task.node).or_else(last_node);
+        if let Some(why) = node.and_then(|id| self.node_fault(id)) {
+            return Some(Absence { slot, node, outlook: Outlook::Lasting, why });
+        }
+        let (outlook, why) = match healthy {
+            Some(task) => self.doubt(task)?,
+            None => self.outage(tasks, node.and_then(|id| self.view.node(&id)).map(AsRef::as_ref)),
         };
         Some(Absence { slot, node, outlook, why })
     }
 
+    /// Why a member on this node is unavailable, as the words after its name; `None` if the node is fine.
     fn node_fault(&self, id: NodeId) -> Option<String> {
         let Some(node) = self.view.node(&id) else { return Some("has lost its node".to_owned()) };
         let state = match node.status.state {
@@ -98,16 +105,16 @@ impl<'v> Members<'v> {
     fn doubt(&self, task: &Task) -> Option<(Outlook, String)> {
         let view = self.view;
         let now = self.now;
-        let copy = volumes_of(view, task).find_map(|volume| {
-            let mut operations = volume.operations();
-            let operation =
-                operations.find(|it| freezes(view, volume, it.kind, group_size(view, it)))?;
-            let kind = operation.kind.as_str();
-            Some(format!("may be frozen for the {kind} of volume {}", volume.name()))
-        });
-        if let Some(why) = copy {
-            return Some((Outlook::Copying, why));
+        for volume in volumes_of(view, task) {
+            for operation in volume.operations() {
+                if freezes(view, volume, operation.kind, group_size(view, operation)) {
+                    let kind = operation.kind.as_str();
+                    let why = format!("may be frozen for the {kind} of volume {}", volume.name());
+                    return Some((Outlook::Copying, why));
+                }
+            }
         }
+        // The node is silent or has only just returned, so the last report may be outdated.
         let node = task.node.and_then(|id| view.node(&id));
         let is_connected = node.is_some_and(|it| it.status.state == NodeState::Ready);
         if !is_connected || report_due(view, task, now).is_some() {
@@ -134,6 +141,7 @@ impl<'v> Members<'v> {
         if Drain::current(self.view, tasks.iter().copied(), self.now).is_some() {
             return (Outlook::Brief, "is draining".to_owned());
         }
+        // Nothing has happened in the slot for longer than a start may take.
         let changed_at = tasks.iter().map(|task| task.meta.updated_at).max();
         let start_time = granted::start_time(&self.service.spec);
         if changed_at.is_some_and(|at| self.is_past_start(at.after(start_time))) {
@@ -147,42 +155,54 @@ impl<'v> Members<'v> {
     pub(super) fn is_being_replaced(&self, slot: u64) -> bool {
         let tasks = self.slots.get(&slot).map_or(&[][..], Vec::as_slice);
         let had_process = |task: &Task| {
-            task.status.has_process() || task.status.state.is_terminal() && task.may_have_started()
+            let has_exited = task.status.state.is_terminal() && task.may_have_started();
+            task.status.has_process() || has_exited
         };
         let Some(last) = tasks.iter().rfind(|task| had_process(task)) else { return false };
-        let reason = last.desired_reason;
-        if !matches!(reason, Some(Reason::Updated | Reason::Restarted | Reason::Superseded)) {
+        let was_ordered_to_stop = matches!(
+            last.desired_reason,
+            Some(Reason::Updated | Reason::Restarted | Reason::Superseded)
+        );
+        if !was_ordered_to_stop {
             return false;
         }
         // The successor cannot start before the node is back.
         if last.node.is_none_or(|node| self.node_fault(node).is_some()) {
             return false;
         }
+        // The old process is still stopping, or has exited so recently that the next one may be starting.
         last.may_run() || !self.is_past_start(last.status.applied_at)
     }
 
+    /// Whether a member has had its [`START_PERIOD`] since that time.
     fn is_past_start(&self, since: ClusterTime) -> bool {
         self.now.since(since) >= START_PERIOD
     }
 
     /// Expects that no running member is stopped, frozen or reported in another state.
     pub(super) fn unchanged(&self) -> Vec<Expect> {
+        let same_version = |task: &Task| Expect {
+            object: ObjectId::Task(task.id),
+            what: Expected::Version(task.meta.version),
+        };
         let mut expect = Vec::new();
         for task in self.slots.values().flatten().filter(|task| runs(self.view, task)) {
-            let primary = task.primary.and_then(|id| self.view.task(&id)).map(AsRef::as_ref);
-            expect.extend(primary.into_iter().chain([*task]).map(|it: &Task| Expect {
-                object: ObjectId::Task(it.id),
-                what: Expected::Version(it.meta.version),
-            }));
-            expect.extend(volumes_of(self.view, task).map(|it| Expect {
-                object: ObjectId::Volume(it.id),
-                what: Expected::Decided(it.meta.decided_version),
-            }));
+            // A sidecar stops with its primary.
+            if let Some(primary) = task.primary.and_then(|id| self.view.task(&id)) {
+                expect.push(same_version(primary));
+            }
+            expect.push(same_version(task));
+            // A new operation on a volume may freeze the task.
+            for volume in volumes_of(self.view, task) {
+                let what = Expected::Decided(volume.meta.decided_version);
+                expect.push(Expect { object: ObjectId::Volume(volume.id), what });
+            }
         }
         expect
     }
 }
 
+/// Whether a budget protects the service: it has members, and is neither stopped nor being removed.
 pub(super) fn has_budget(service: &Service) -> bool {
     service.removal.is_none()
         && service.run_state == RunState::Started
@@ -197,26 +217,34 @@ pub(crate) fn runs(view: &Snapshot, task: &Task) -> bool {
         && task.primary.is_none_or(|id| view.task(&id).is_some_and(|it| sidecars::is_live(it)))
 }
 
-/// A backup of one folder freezes no task. Neither does the snapshot of a pooled volume that is copied alone.
+/// Whether an operation that copies `group_size` volumes together freezes the tasks that mount `volume`.
+/// A backup of one folder does not.
 pub(super) fn freezes(
     view: &Snapshot,
     volume: &Volume,
     kind: OperationKind,
     group_size: usize,
 ) -> bool {
+    let copies_whole_volume = match kind {
+        OperationKind::Standby => true,
+        OperationKind::Backup => volume.policy().path.is_none(),
+        _ => false,
+    };
     let copy = volume.node.and_then(|id| view.node(&id)?.volume(volume.name()));
-    let is_atomic = group_size == 1 && copy.is_some_and(|it| it.is_pooled);
-    let is_whole = kind == OperationKind::Standby
-        || kind == OperationKind::Backup && volume.policy().path.is_none();
-    is_whole && !is_atomic
+    // The snapshot of a pooled volume is atomic, but only for that one volume.
+    let is_atomic = group_size == 1 && copy.is_some_and(|copy| copy.is_pooled);
+    copies_whole_volume && !is_atomic
 }
 
 /// The number of volumes in a running operation. Each other node counts as one.
 fn group_size(view: &Snapshot, operation: &Operation) -> usize {
-    let all = view.volumes_concerning(operation.node).flat_map(|it| it.operations());
-    all.filter(|it| it.id == operation.id).count() + operation.nodes.len().saturating_sub(1)
+    let on_node = view.volumes_concerning(operation.node).flat_map(|volume| volume.operations());
+    let local_volumes = on_node.filter(|other| other.id == operation.id).count();
+    let other_nodes = operation.nodes.len().saturating_sub(1);
+    local_volumes + other_nodes
 }
 
+/// The tracked volumes that the task mounts.
 pub(super) fn volumes_of<'v>(
     view: &'v Snapshot,
     task: &'v Task,

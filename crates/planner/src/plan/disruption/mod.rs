@@ -23,7 +23,7 @@ use swarm_types::{
 pub(crate) use members::{Outlook, runs};
 
 use members::{Absence, Members};
-use targets::{Impact, affected, frozen, targets};
+use targets::{Impact, Target, affected, frozen, targets};
 
 /// Retry interval for work that waits for the budget. Changes of health mark no object for the planner.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
@@ -47,17 +47,24 @@ impl OverBudget {
         let name = &service.spec.annotations.name;
         let max = spec.max_unavailable();
         let count = spec.member_count();
-        let named = absent.iter().take(MAX_NAMED);
-        let mut causes = Vec::from_iter(named.map(|it| format!("{name}.{} {}", it.slot, it.why)));
-        causes.extend((targets > 1).then(|| format!("this interrupts {targets} at once")));
-        // No wait helps a disruption that exceeds the budget on its own.
-        let longest = if targets > max { None } else { absent.iter().map(|it| it.outlook).max() };
+        let mut causes = Vec::new();
+        for absence in absent.iter().take(MAX_NAMED) {
+            causes.push(format!("{name}.{} {}", absence.slot, absence.why));
+        }
+        if targets > 1 {
+            causes.push(format!("this interrupts {targets} at once"));
+        }
+        let outlook = match absent.iter().map(|absence| absence.outlook).max() {
+            Some(longest) if targets <= max => longest,
+            // No wait helps a disruption that exceeds the budget on its own.
+            _ => Outlook::Lasting,
+        };
         Self {
             text: format!(
                 "service {name} allows {max} of its {count} members to be unavailable, and {}",
                 causes.join(", and ")
             ),
-            outlook: longest.unwrap_or(Outlook::Lasting),
+            outlook,
             nodes: absent.iter().filter_map(|it| it.node).collect(),
         }
     }
@@ -103,46 +110,75 @@ pub fn check_disruption(
     changes: &[Change],
     now: ClusterTime,
 ) -> Result<Vec<Expect>, OverBudget> {
-    let mut by_service = BTreeMap::<ServiceId, (&Service, BTreeSet<u64>, Impact)>::new();
-    for target in targets(view, changes) {
-        let first = (target.service, BTreeSet::new(), target.impact);
-        let (_, slots, impact) = by_service.entry(target.service.id).or_insert(first);
-        slots.insert(target.slot);
-        *impact = target.impact.max(*impact);
+    let mut by_service = BTreeMap::<ServiceId, Disruption<'_>>::new();
+    for Target { service, slot, impact } in targets(view, changes) {
+        let empty = Disruption { service, slots: BTreeSet::new(), impact };
+        let disruption = by_service.entry(service.id).or_insert(empty);
+        disruption.slots.insert(slot);
+        disruption.impact = disruption.impact.max(impact);
     }
     let mut expect = Vec::new();
-    for (service, slots, impact) in by_service.into_values() {
-        let members = Members::of(view, service, now);
+    for disruption in by_service.into_values() {
+        let members = Members::of(view, disruption.service, now);
+        disruption.check(&members)?;
+        expect.extend(members.unchanged());
+    }
+    Ok(expect)
+}
+
+/// What a group of changes does to the members of one service.
+struct Disruption<'v> {
+    service: &'v Service,
+    /// The slots of the interrupted members.
+    slots: BTreeSet<u64>,
+    /// The worst impact on any of them.
+    impact: Impact,
+}
+
+impl Disruption<'_> {
+    /// Refuses if too many of the service's other members are unavailable.
+    fn check(&self, members: &Members<'_>) -> Result<(), OverBudget> {
         let mut absent = members.absent();
-        absent.retain(|it| !slots.contains(&it.slot));
-        let needed = slots.len() as u64;
-        let is_allowed = match impact {
-            _ if absent.len() as u64 + needed <= service.spec.max_unavailable() => true,
+        // An interrupted member counts once, even if it is already unavailable.
+        absent.retain(|absence| !self.slots.contains(&absence.slot));
+        let interrupted = self.slots.len() as u64;
+        if absent.len() as u64 + interrupted <= self.service.spec.max_unavailable() {
+            return Ok(());
+        }
+        let may_exceed_budget = match self.impact {
             // Members that are not healthy may be replaced beyond the budget, but only one at a time.
             Impact::Repair => {
-                absent.retain(|it| members.is_being_replaced(it.slot));
+                absent.retain(|absence| members.is_being_replaced(absence.slot));
                 absent.is_empty()
             }
             // Members that also share a volume can only be saved together.
             Impact::Freeze => absent.is_empty(),
             Impact::Stop => false,
         };
-        if !is_allowed {
-            return Err(OverBudget::new(service, &absent, needed));
+        if may_exceed_budget {
+            return Ok(());
         }
-        expect.extend(members.unchanged());
+        Err(OverBudget::new(self.service, &absent, interrupted))
     }
-    Ok(expect)
 }
 
 /// The orders that stop the members on a node. A drain commits them with the node's spec, so an accepted drain
 /// has taken its part of the budget.
 #[must_use]
 pub fn drain_members(view: &Snapshot, node: NodeId) -> Vec<Change> {
-    // Sidecars follow their primary.
-    let tasks = view.tasks_on_node(&node).filter(|task| task.primary.is_none());
-    let orders = tasks.map(|task| stop_order(task, Reason::Drained));
-    orders.filter(|order| !targets(view, std::slice::from_ref(order)).is_empty()).collect()
+    let mut orders = Vec::new();
+    for task in view.tasks_on_node(&node) {
+        // Sidecars follow their primary.
+        if task.primary.is_some() {
+            continue;
+        }
+        let order = stop_order(task, Reason::Drained);
+        let interrupts_member = !targets(view, std::slice::from_ref(&order)).is_empty();
+        if interrupts_member {
+            orders.push(order);
+        }
+    }
+    orders
 }
 
 /// The most tasks of a service that the budgets let stop together; `None` without a budget.
@@ -152,9 +188,15 @@ pub(crate) fn max_parallelism(view: &Snapshot, service: &Service) -> Option<u64>
 
 /// The slots in which a member of the service or of a sidecar has a fault.
 pub(crate) fn broken_slots(view: &Snapshot, service: &Service, now: ClusterTime) -> BTreeSet<u64> {
-    let absent =
-        affected(view, service).into_iter().flat_map(|it| Members::of(view, it, now).absent());
-    absent.filter(|it| it.outlook == Outlook::Lasting).map(|it| it.slot).collect()
+    let mut slots = BTreeSet::new();
+    for budgeted in affected(view, service) {
+        for absence in Members::of(view, budgeted, now).absent() {
+            if absence.outlook == Outlook::Lasting {
+                slots.insert(absence.slot);
+            }
+        }
+    }
+    slots
 }
 
 /// The service whose missing members keep a backup or a standby round of the volume from starting.
@@ -185,10 +227,19 @@ pub(crate) fn exhausted(
     }
     let mut absent = Members::of(view, service, now).absent();
     absent.retain(|it| it.outlook == Outlook::Lasting);
-    let range = service.spec.max_unavailable()..service.spec.member_count();
-    range.contains(&(absent.len() as u64)).then(|| OverBudget::new(service, &absent, 1))
+    let broken = absent.len() as u64;
+    if broken < service.spec.max_unavailable() {
+        return None;
+    }
+    // No member is left to interrupt.
+    if broken >= service.spec.member_count() {
+        return None;
+    }
+    // Explain why one more member may not be interrupted.
+    Some(OverBudget::new(service, &absent, 1))
 }
 
+/// The change that orders the task to shut down.
 pub(crate) const fn stop_order(task: &Task, reason: Reason) -> Change {
     Change::SetDesired { task: task.id, desired: TaskState::Shutdown, reason }
 }

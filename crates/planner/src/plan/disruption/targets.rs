@@ -30,65 +30,75 @@ pub(super) struct Target<'v> {
     pub(super) impact: Impact,
 }
 
-/// A scale-down and the removal of a service order the state REMOVE, and so have no targets.
+/// The members that the changes stop or freeze. A scale-down and the removal of a service order the state
+/// REMOVE, and so have no targets.
 pub(super) fn targets<'v>(view: &'v Snapshot, changes: &[Change]) -> Vec<Target<'v>> {
-    let mut all = Vec::new();
+    let mut targets = Vec::new();
     for change in changes {
         match change {
-            Change::SetDesired { task, reason: Reason::Drained, .. } => {
-                all.extend(view.task(task).into_iter().flat_map(|task| drained(view, task)));
+            Change::SetDesired { task: id, reason: Reason::Drained, .. } => {
+                let Some(task) = view.task(id) else { continue };
+                targets.extend(drained(view, task));
             }
-            Change::SetDesired { task, desired: TaskState::Shutdown, reason } => {
-                let task = view.task(task).filter(|task| is_voluntary(view, task, *reason));
-                all.extend(task.into_iter().flat_map(|task| stopped(view, task, *reason)));
+            Change::SetDesired { task: id, desired: TaskState::Shutdown, reason } => {
+                let Some(task) = view.task(id) else { continue };
+                if is_voluntary(view, task, *reason) {
+                    targets.extend(stopped(view, task, *reason));
+                }
             }
             Change::SetVolumeActivity(id, activity) => {
                 let Some(volume) = view.volume(id) else { continue };
-                let is_new = |new: &Operation| volume.operations().all(|old| old.id != new.id);
+                let starts_freeze = |operation: &Operation| {
+                    let is_new = volume.operations().all(|running| running.id != operation.id);
+                    is_new && freezes(view, volume, operation.kind, group_size(changes, operation))
+                };
                 let mut operations = activity.operation.iter().chain(&activity.standby_round);
-                if operations
-                    .any(|it| is_new(it) && freezes(view, volume, it.kind, group_size(changes, it)))
-                {
-                    all.extend(frozen(view, volume));
+                if operations.any(starts_freeze) {
+                    targets.extend(frozen(view, volume));
                 }
             }
             _ => {}
         }
     }
-    all
+    targets
 }
 
 /// The number of volumes in which the changes start the operation.
 fn group_size(changes: &[Change], operation: &Operation) -> usize {
-    let activities = changes.iter().filter_map(|change| match change {
-        Change::SetVolumeActivity(_, activity) => Some(activity),
-        _ => None,
-    });
-    let all = activities.flat_map(|it| it.operation.iter().chain(&it.standby_round));
-    all.filter(|it| it.id == operation.id).count()
+    let mut size = 0;
+    for change in changes {
+        let Change::SetVolumeActivity(_, activity) = change else { continue };
+        let operations = activity.operation.iter().chain(&activity.standby_round);
+        size += operations.filter(|other| other.id == operation.id).count();
+    }
+    size
 }
 
 /// The services whose members end with the tasks of `service`: itself and its sidecars, if they have a budget.
 pub(super) fn affected<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
-    let follows =
-        |it: &Service| sidecars::chain(view, &it.spec).iter().any(|it| it.id == service.id);
+    let ends_with_service = |relative: &Service| {
+        relative.id == service.id
+            || sidecars::chain(view, &relative.spec).iter().any(|primary| primary.id == service.id)
+    };
     let mut family = sidecars::family(view, service);
-    family.retain(|it| has_budget(it) && (it.id == service.id || follows(it)));
+    family.retain(|relative| has_budget(relative) && ends_with_service(relative));
     family
 }
 
-/// A drain also counts for a member between two processes, because the next one could not start.
+/// The members that a drain interrupts with this task. It also counts for a member between two processes,
+/// because the next one could not start.
 fn drained<'v>(view: &'v Snapshot, task: &Task) -> Vec<Target<'v>> {
     let Some(node) = task.node.and_then(|id| view.node(&id)) else { return Vec::new() };
     // The task ends with or without the drain.
     if !task.wanted() || view.is_down(node.id) || node.status.host_stops {
         return Vec::new();
     }
-    let own = task.service().and_then(|id| view.service(&id));
-    let services = own.into_iter().flat_map(|own| affected(view, own));
+    let Some(own) = task.service().and_then(|id| view.service(&id)) else { return Vec::new() };
+    let services = affected(view, own).into_iter();
     services.map(|service| Target { service, slot: task.slot, impact: Impact::Stop }).collect()
 }
 
+/// Whether the order stops a running task by choice, so that it can wait for the budget.
 fn is_voluntary(view: &Snapshot, task: &Task, reason: Reason) -> bool {
     if !runs(view, task) {
         return false;
@@ -101,55 +111,68 @@ fn is_voluntary(view: &Snapshot, task: &Task, reason: Reason) -> bool {
     if reason != Reason::VolumeOperation {
         return true;
     }
-    // A failover gives up a task whose node does not answer.
     let is_silent = node.status.state != NodeState::Ready;
-    let overrides = |operation: &Operation| {
-        operation.force || is_silent && operation.kind == OperationKind::Failover
-    };
-    !volumes_of(view, task).filter_map(Volume::blocking_operation).any(overrides)
+    for operation in volumes_of(view, task).filter_map(Volume::blocking_operation) {
+        // The user has accepted the outage.
+        if operation.force {
+            return false;
+        }
+        // A failover gives up a task whose node does not answer.
+        if is_silent && operation.kind == OperationKind::Failover {
+            return false;
+        }
+    }
+    true
 }
 
 /// The members that end with a task: its own member and its sidecars' members.
 fn stopped<'v>(view: &'v Snapshot, task: &Task, reason: Reason) -> Vec<Target<'v>> {
     let Some(own) = task.service().and_then(|id| view.service(&id)) else { return Vec::new() };
-    let ends = |other: &Task| {
+    // True for the task itself, and for those that have joined it directly or through another sidecar.
+    let ends_with_task = |other: &Task| {
         let chain = successors(Some(other.id), |id| view.task(id)?.primary);
         chain.take(MAX_CHAIN + 1).any(|id| id == task.id)
     };
-    let target = |service: &'v Service| {
-        let running = || view.tasks_in_slot(&service.id, task.slot).filter(|it| runs(view, it));
-        let ended = running().find(|it| ends(it))?;
+    let mut targets = Vec::new();
+    for service in affected(view, own) {
+        let running =
+            || view.tasks_in_slot(&service.id, task.slot).filter(|other| runs(view, other));
+        let Some(ending) = running().find(|other| ends_with_task(other)) else { continue };
         // With the order start-first, the successor may serve already.
-        if running().any(|it| !ends(it) && it.status.is_healthy()) {
-            return None;
+        if running().any(|other| !ends_with_task(other) && other.status.is_healthy()) {
+            continue;
         }
-        let impact = impact_of(view, service, ended, reason);
-        Some(Target { service, slot: task.slot, impact })
-    };
-    affected(view, own).into_iter().filter_map(target).collect()
+        let impact = impact_of(view, service, ending, reason);
+        targets.push(Target { service, slot: task.slot, impact });
+    }
+    targets
 }
 
 /// What it means for a member of `service` that its `task` is stopped.
 fn impact_of(view: &Snapshot, service: &Service, task: &Task, reason: Reason) -> Impact {
     use Reason::{Paused, Restarted, Superseded, Updated};
     let is_replaced = matches!(reason, Paused | Restarted | Superseded | Updated);
+    // Only the replacement of an unhealthy task is a repair.
     if task.status.is_healthy() || !is_replaced {
         return Impact::Stop;
     }
     // The task has run with data that its successor would not mount.
     let mounter = Mounter::of_service(service);
-    let mut volumes = task.volumes.iter();
-    if task.has_run() && !volumes.all(|it| mounter.has_volume(view, &it.mount.name, task.slot)) {
+    let is_dropped = |name: &str| !mounter.has_volume(view, name, task.slot);
+    if task.has_run() && task.volumes.iter().any(|volume| is_dropped(&volume.mount.name)) {
         return Impact::Stop;
     }
     Impact::Repair
 }
 
+/// The running members that mount the volume, and would be frozen while it is copied.
 pub(super) fn frozen<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<Target<'v>> {
-    let tasks = view.tasks_mounting(volume.name()).filter(|task| runs(view, task));
-    let targets = tasks.filter_map(|task| {
-        let service = view.service(&task.service()?).filter(|it| has_budget(it))?;
-        Some(Target { service, slot: task.slot, impact: Impact::Freeze })
-    });
-    targets.collect()
+    let mut targets = Vec::new();
+    for task in view.tasks_mounting(volume.name()) {
+        let Some(service) = task.service().and_then(|id| view.service(&id)) else { continue };
+        if runs(view, task) && has_budget(service) {
+            targets.push(Target { service, slot: task.slot, impact: Impact::Freeze });
+        }
+    }
+    targets
 }
