@@ -4,6 +4,7 @@
 //! rarely reused while other nodes still forward to its previous owner. The search skips the fixed
 //! addresses of all services, because such an address has no holder between two tasks.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
@@ -15,7 +16,7 @@ use swarm_types::{Network, NetworkId};
 use crate::plan::builder::{Missing, PlanBuilder};
 
 /// The addresses of one link or service on a network, IPv4 first. Those that it `had` stay, unless
-/// `wanted` asks for others.
+/// the `attachment` in its spec asks for others.
 ///
 /// # Errors
 ///
@@ -23,33 +24,43 @@ use crate::plan::builder::{Missing, PlanBuilder};
 pub(super) fn take_all(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
-    wanted: Option<&NetworkAttachmentConfig>,
+    attachment: Option<&NetworkAttachmentConfig>,
     had: &[IpNetwork],
 ) -> Result<Vec<IpNetwork>, Missing> {
+    // The network gets its subnet in this plan. Waiting for that is no fault.
     if builder.given.networks.contains(&network.id) {
         return Err(None);
     }
+    // The network is not allocated, because the cluster's pools are exhausted.
     if network.vnis.is_empty() {
         return Err(Some(TaskFault::NoSubnet { network: name_of(network) }));
     }
-    // For one version of IP: the address that can stay, and the one that the spec asks for.
-    let kept_and_asked = |is_version: fn(&IpAddr) -> bool| {
-        let asked = wanted.and_then(|wanted| wanted.address(is_version));
-        let can_stay =
-            |old: &IpNetwork| is_version(&old.ip()) && asked.is_none_or(|asked| asked == old.ip());
-        (had.iter().copied().find(can_stay), asked)
-    };
-    let ipv4 = match kept_and_asked(IpAddr::is_ipv4) {
+    let asked_ipv4 = attachment.and_then(|config| config.address(IpAddr::is_ipv4));
+    let ipv4 = match (kept_address(had, IpAddr::is_ipv4, asked_ipv4), asked_ipv4) {
         (Some(kept), _) => kept,
         (None, Some(IpAddr::V4(asked))) => take_requested(builder, network, asked)?,
         (None, _) => take(builder, network)?,
     };
-    let ipv6 = match kept_and_asked(IpAddr::is_ipv6) {
+    let asked_ipv6 = attachment.and_then(|config| config.address(IpAddr::is_ipv6));
+    let ipv6 = match (kept_address(had, IpAddr::is_ipv6, asked_ipv6), asked_ipv6) {
         (Some(kept), _) => Some(kept),
         (None, Some(IpAddr::V6(asked))) => take_ipv6(builder, network, Some(asked))?,
         (None, _) => take_ipv6(builder, network, None)?,
     };
     Ok([ipv4].into_iter().chain(ipv6).collect())
+}
+
+/// The earlier address of one IP version; `None` if there was none, or if the spec has `asked` for another.
+fn kept_address(
+    had: &[IpNetwork],
+    is_version: fn(&IpAddr) -> bool,
+    asked: Option<IpAddr>,
+) -> Option<IpNetwork> {
+    let mut of_version = had.iter().copied().filter(|old| is_version(&old.ip()));
+    match asked {
+        Some(asked) => of_version.find(|old| old.ip() == asked),
+        None => of_version.next(),
+    }
 }
 
 /// Takes the IPv6 address that a spec asks for, or a free one. `None` on a network without IPv6.
@@ -59,11 +70,12 @@ fn take_ipv6(
     wanted: Option<Ipv6Addr>,
 ) -> Result<Option<IpNetwork>, TaskFault> {
     let id = network.id;
-    let config = network.ipam.iter().find(|it| it.subnet.is_ipv6());
-    if let Some(wanted) = wanted
-        && config.is_none_or(|it| !it.subnet.contains(wanted.into()))
-    {
-        return Err(outside(network, wanted.into()));
+    let config = network.ipam.iter().find(|config| config.subnet.is_ipv6());
+    if let Some(wanted) = wanted {
+        let is_in_subnet = config.is_some_and(|config| config.subnet.contains(wanted.into()));
+        if !is_in_subnet {
+            return Err(outside(network, wanted.into()));
+        }
     }
     let Some(config) = config else { return Ok(None) };
     // People choose low addresses, so the search starts far above them in a large subnet.
@@ -148,6 +160,8 @@ fn taken(network: &Network, address: IpAddr) -> TaskFault {
     TaskFault::AddressTaken { address: address.to_string(), network: name_of(network) }
 }
 
+/// Finds a free address in the config's range, or in the whole subnet if it has none. The search starts at
+/// a random address and wraps around.
 fn free(
     builder: &mut PlanBuilder<'_>,
     network: NetworkId,
@@ -171,16 +185,25 @@ fn free(
 
 /// Reads the fixed addresses of all services, once in each plan. A rollback needs those of previous specs.
 fn find_fixed(builder: &mut PlanBuilder<'_>) {
-    let services = builder.view.services();
-    let specs = services.flat_map(|it| it.previous_spec().into_iter().chain([&it.spec]));
-    let fixed = || specs.flat_map(|it| it.task.fixed_addresses()).collect();
-    builder.given.fixed.get_or_insert_with(fixed);
+    if builder.given.fixed.is_some() {
+        return;
+    }
+    let mut fixed = BTreeSet::new();
+    for service in builder.view.services() {
+        if let Some(previous) = service.previous_spec() {
+            fixed.extend(previous.task.fixed_addresses());
+        }
+        fixed.extend(service.spec.task.fixed_addresses());
+    }
+    builder.given.fixed = Some(fixed);
 }
 
+/// Whether the spec of a service asks for this address, among those that [`find_fixed`] has read.
 fn is_fixed(builder: &PlanBuilder<'_>, network: NetworkId, address: IpAddr) -> bool {
     builder.given.fixed.as_ref().is_some_and(|it| it.contains(&(network, address)))
 }
 
+/// Whether an address of the subnet can be given out.
 fn is_free(
     builder: &PlanBuilder<'_>,
     network: NetworkId,
@@ -189,9 +212,17 @@ fn is_free(
     address: Ipv4Addr,
 ) -> bool {
     let ip = IpAddr::V4(address);
-    ![subnet.network(), subnet.broadcast()].contains(&address)
-        && config.gateway != Some(ip)
-        && !config.reserved.values().any(|reserved| *reserved == ip)
-        && !builder.given.addresses.contains(&(network, ip))
-        && builder.view.address_holder(network, ip).is_none()
+    // No host can have the first or the last address of a subnet.
+    if address == subnet.network() || address == subnet.broadcast() {
+        return false;
+    }
+    // The network keeps it for its gateway, or the user has reserved it.
+    if config.gateway == Some(ip) || config.reserved.values().any(|reserved| *reserved == ip) {
+        return false;
+    }
+    // This plan has already given it out.
+    if builder.given.addresses.contains(&(network, ip)) {
+        return false;
+    }
+    builder.view.address_holder(network, ip).is_none()
 }

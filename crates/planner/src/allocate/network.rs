@@ -22,6 +22,7 @@ const DEFAULT_MTU: u32 = 1500;
 /// is planned again when a network is removed.
 pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     let Some(cluster) = builder.view.cluster().cloned() else { return };
+    // The network is allocated, but the cluster's encryption setting may have changed since.
     if !network.vnis.is_empty() {
         if network.is_encrypted() != should_encrypt(builder.view, &network.spec) {
             set(builder, network, network.ipam.clone(), network.vnis.clone());
@@ -35,6 +36,7 @@ pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     set(builder, network, ipam, vec![vni]);
 }
 
+/// Stores these subnets and identifiers in the network, with the MTU and encryption that it should have.
 fn set(builder: &mut PlanBuilder<'_>, network: &Network, ipam: Vec<IpamConfig>, vnis: Vec<u32>) {
     let mut driver_options =
         BTreeMap::from([(MTU.to_owned(), mtu(builder.view, network).to_string())]);
@@ -54,19 +56,26 @@ pub(crate) fn should_encrypt(view: &Snapshot, spec: &NetworkSpec) -> bool {
     spec.asks_for_encryption() || (encrypts_all && !spec.is_macvlan())
 }
 
-/// The network's current MTU, or the user's, or else the default. The cluster's encryption setting
-/// lowers it to what fits, but not below the minimum of IPv6, where tasks would lose their addresses. It
-/// never grows, because running tasks would drop the larger packets of new ones.
+/// The network's current MTU, or the user's, or else the default. Only the cluster's encryption setting
+/// changes an MTU. It never grows, because running tasks would drop the larger packets of new ones.
 fn mtu(view: &Snapshot, network: &Network) -> u32 {
     let spec = &network.spec;
-    let fitting = default_mtu(view, spec);
-    let given = network.driver_options.get(MTU).or(spec.driver.options.get(MTU));
-    let Some(given) = given.and_then(|mtu| mtu.parse::<u32>().ok()) else { return fitting };
+    let largest_fitting = default_mtu(view, spec);
+    let option = network.driver_options.get(MTU).or(spec.driver.options.get(MTU));
+    let Some(current) = option.and_then(|text| text.parse::<u32>().ok()) else {
+        return largest_fitting;
+    };
     let is_encrypted_by_cluster = should_encrypt(view, spec) && !spec.asks_for_encryption();
     if !is_encrypted_by_cluster {
-        return given;
+        return current;
     }
-    if given >= IPV6_MTU { fitting.clamp(IPV6_MTU, given) } else { fitting.min(given) }
+    // Encryption needs room in each packet.
+    let lowered = current.min(largest_fitting);
+    // Below the minimum of IPv6, tasks would lose their addresses.
+    if current >= IPV6_MTU {
+        return lowered.max(IPV6_MTU);
+    }
+    lowered
 }
 
 /// The IPv4 subnets in the spec, or else one from the cluster's pools. `None` if the pools are
@@ -76,27 +85,12 @@ fn subnets(
     cluster: &Cluster,
     network: &Network,
 ) -> Option<Vec<IpamConfig>> {
-    let mut configs = network.spec.subnets().to_vec();
-    configs.retain(|config| config.subnet.is_ipv4());
-    if !configs.is_empty() {
-        return Some(configs.into_iter().map(with_gateway).collect());
+    let mut requested = network.spec.subnets().to_vec();
+    requested.retain(|config| config.subnet.is_ipv4());
+    if !requested.is_empty() {
+        return Some(requested.into_iter().map(with_gateway).collect());
     }
-    let taken = taken_subnets(builder);
-    // The ingress network is at most a /16, because the routing mesh identifies nodes by 16 bits of
-    // their address.
-    let size = if network.spec.ingress { cluster.subnet_size.max(16) } else { cluster.subnet_size };
-    let pools = cluster.ipv4_pools();
-    let hosts = subnets_of_hosts(builder, &pools);
-    // The ingress network needs an address for each node, and the proxy's network one for each
-    // routed task. So a larger subnet is tried first.
-    let is_roomy = |pool: &&Ipv4Network| network.spec.is_implicit() && pool.prefix() < INGRESS_SIZE;
-    let large =
-        || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));
-    let usual = || pools.iter().flat_map(|pool| cut(*pool, size));
-    let free = || large().chain(usual()).filter(|it| !taken.overlaps(*it));
-    // If every subnet overlaps one that some host uses, take an overlapping one. Otherwise a few
-    // nodes could prevent all new networks.
-    let subnet = free().find(|it| !hosts.overlaps(*it)).or_else(|| free().next())?;
+    let subnet = free_subnet(builder, cluster, &network.spec)?;
     builder.given.subnets.push(subnet);
     let config = IpamConfig {
         subnet: IpNetwork::V4(subnet),
@@ -107,14 +101,52 @@ fn subnets(
     Some(vec![with_gateway(config)])
 }
 
+/// The first free subnet in the cluster's pools, if possible one that no host uses.
+fn free_subnet(
+    builder: &PlanBuilder<'_>,
+    cluster: &Cluster,
+    spec: &NetworkSpec,
+) -> Option<Ipv4Network> {
+    // The ingress network is at most a /16, because the routing mesh identifies nodes by 16 bits of
+    // their address.
+    let prefix = if spec.ingress { cluster.subnet_size.max(16) } else { cluster.subnet_size };
+    let pools = cluster.ipv4_pools();
+    // The ingress network needs an address for each node, and the proxy's network one for each
+    // routed task. So a larger subnet is tried first, in the pools that have room for several.
+    let large_candidates = pools
+        .iter()
+        .filter(|pool| spec.is_implicit() && pool.prefix() < INGRESS_SIZE)
+        .flat_map(|pool| cut(*pool, prefix.min(INGRESS_SIZE)));
+    let usual_candidates = pools.iter().flat_map(|pool| cut(*pool, prefix));
+
+    let taken = taken_subnets(builder);
+    let used_by_hosts = subnets_of_hosts(builder, &pools);
+    let mut first_free = None;
+    for subnet in large_candidates.chain(usual_candidates) {
+        if taken.overlaps(subnet) {
+            continue;
+        }
+        if !used_by_hosts.overlaps(subnet) {
+            return Some(subnet);
+        }
+        first_free = first_free.or(Some(subnet));
+    }
+    // Every free subnet overlaps one that some host uses. Take one anyway, or a few nodes could prevent
+    // all new networks.
+    first_free
+}
+
 /// Subnets in use, for checks in O(log n). They are sorted by their first address, and each entry also holds
 /// the highest address seen so far.
 struct Subnets(Vec<(Ipv4Addr, Ipv4Addr)>);
 
 impl Subnets {
+    /// Whether any of the subnets shares an address with this one.
     fn overlaps(&self, subnet: Ipv4Network) -> bool {
-        let below = self.0.partition_point(|(first, _)| *first <= subnet.broadcast());
-        self.0[..below].last().is_some_and(|(_, highest)| *highest >= subnet.network())
+        // Only subnets that start before the end of this one can overlap it. One of them does if their
+        // highest address reaches its start.
+        let count = self.0.partition_point(|(first, _)| *first <= subnet.broadcast());
+        self.0[..count].last().is_some_and(|(_, highest)| *highest >= subnet.network())
     }
 }
 
@@ -123,6 +155,7 @@ impl FromIterator<Ipv4Network> for Subnets {
         let mut all: Vec<_> =
             subnets.into_iter().map(|it| (it.network(), it.broadcast())).collect();
         all.sort_unstable();
+        // Replace each subnet's last address with the highest one so far.
         let mut highest = Ipv4Addr::UNSPECIFIED;
         for (_, last) in &mut all {
             highest = highest.max(*last);
@@ -135,25 +168,22 @@ impl FromIterator<Ipv4Network> for Subnets {
 /// Subnets of all networks, including those that are only requested, and the addresses of nodes. A
 /// network that contains a node's address would cut that node off.
 fn taken_subnets(builder: &PlanBuilder<'_>) -> Subnets {
-    let asked = |network: &Network| {
-        let ipam = network.spec.ipam.as_ref();
-        ipam.map(|ipam| ipam.configs.clone()).unwrap_or_default()
-    };
-    let networks = builder.view.networks();
-    let configs = networks.flat_map(|it| it.ipam.iter().cloned().chain(asked(it)));
-    let subnets = configs.filter_map(|config| match config.subnet {
-        IpNetwork::V4(subnet) => Some(subnet),
-        IpNetwork::V6(_) => None,
-    });
-    let nodes = builder
-        .view
-        .nodes()
-        .flat_map(|node| [node.status.addr.parse().ok(), node.description.data_path_addr]);
-    let nodes = nodes.flatten().filter_map(|addr| match addr {
-        IpAddr::V4(addr) => Some(Ipv4Network::from(addr)),
-        IpAddr::V6(_) => None,
-    });
-    subnets.chain(nodes).chain(builder.given.subnets.iter().copied()).collect()
+    let mut taken = builder.given.subnets.clone();
+    for network in builder.view.networks() {
+        for config in network.ipam.iter().chain(network.spec.subnets()) {
+            if let IpNetwork::V4(subnet) = config.subnet {
+                taken.push(subnet);
+            }
+        }
+    }
+    for node in builder.view.nodes() {
+        for address in [node.status.addr.parse().ok(), node.description.data_path_addr] {
+            if let Some(IpAddr::V4(address)) = address {
+                taken.push(Ipv4Network::from(address));
+            }
+        }
+    }
+    Subnets::from_iter(taken)
 }
 
 /// Subnets that hosts use. From a network that overlaps one of them, tasks could not reach other
@@ -165,6 +195,7 @@ fn subnets_of_hosts(builder: &PlanBuilder<'_>, pools: &[Ipv4Network]) -> Subnets
 
 /// All subnets of that prefix length in a pool, in order.
 fn cut(pool: Ipv4Network, prefix: u8) -> impl Iterator<Item = Ipv4Network> {
+    // A subnet is no larger than its pool, and a /30 is the smallest with a gateway and one more host.
     let prefix = prefix.clamp(pool.prefix(), 30);
     let first = u32::from(pool.network());
     let count = 1_u64 << (prefix - pool.prefix());
@@ -183,7 +214,7 @@ fn with_gateway(config: IpamConfig) -> IpamConfig {
     IpamConfig { gateway: Some(config.gateway.unwrap_or(first)), ..config }
 }
 
-/// The lowest unused identifier, starting at the cluster's base.
+/// Takes the lowest unused VXLAN identifier, starting at the cluster's base. Identifiers have 24 bits.
 fn free_vni(builder: &mut PlanBuilder<'_>, cluster: &Cluster) -> Option<u32> {
     let taken: BTreeSet<u32> =
         builder.view.networks().flat_map(|network| network.vnis.iter().copied()).collect();

@@ -9,7 +9,11 @@ use crate::plan::builder::PlanBuilder;
 /// Gives the node an address on the ingress network, unless it has one.
 pub(crate) fn node(builder: &mut PlanBuilder<'_>, node: &Node) {
     let Some(ingress) = builder.view.ingress().cloned() else { return };
-    if ingress.vnis.is_empty() || node.attachments.iter().any(|it| it.network == ingress.id) {
+    // The ingress network has no subnet yet.
+    if ingress.vnis.is_empty() {
+        return;
+    }
+    if node.attachments.iter().any(|attachment| attachment.network == ingress.id) {
         return;
     }
     let address = match take(builder, &ingress) {

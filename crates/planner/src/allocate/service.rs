@@ -43,6 +43,7 @@ pub(crate) fn service(builder: &mut PlanBuilder<'_>, service: &Service) -> Alloc
     Allocated::Changed
 }
 
+/// The published ports and virtual addresses that the service should have. Takes those that it lacks.
 fn endpoint(builder: &mut PlanBuilder<'_>, service: &Service) -> Result<Endpoint, Missing> {
     let mut ports: Vec<PortConfig> = Vec::new();
     // Each node handles its host-mode ports itself.
@@ -63,55 +64,61 @@ fn endpoint(builder: &mut PlanBuilder<'_>, service: &Service) -> Result<Endpoint
 /// Networks on which the service has an address. As in Docker, published ports put it on the ingress
 /// network too, where Prometheus and others look for it.
 fn networks(view: &Snapshot, service: &Service) -> BTreeSet<NetworkId> {
+    let mut networks = BTreeSet::new();
+    for attachment in &service.spec.task.networks {
+        let NetworkTarget::Network(id) = attachment.target else { continue };
+        // On a macvlan network, a virtual address would take one that other hosts can use, and serve none of them.
+        if view.network(&id).is_some_and(|network| network.spec.is_macvlan()) {
+            continue;
+        }
+        networks.insert(id);
+    }
     let is_published =
         service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
-    let ingress = if is_published { view.ingress().map(|network| network.id) } else { None };
-    let targets = service.spec.task.networks.iter().map(|it| it.target);
-    let networks = targets.filter_map(|target| match target {
-        NetworkTarget::Network(id) => Some(id),
-        NetworkTarget::Host | NetworkTarget::None => None,
-    });
-    // On a macvlan network, a virtual address would take one that other hosts can use, and serve none of them.
-    let networks = networks.filter(|id| view.network(id).is_none_or(|it| !it.spec.is_macvlan()));
-    networks.chain(ingress).collect()
+    if is_published && let Some(ingress) = view.ingress() {
+        networks.insert(ingress.id);
+    }
+    networks
 }
 
-/// The port with its published number.
+/// The `wanted` port with its published number. `allocated` are the service's ports that precede it.
 fn port(
     builder: &mut PlanBuilder<'_>,
     service: &Service,
     wanted: &PortConfig,
-    earlier: &[PortConfig],
+    allocated: &[PortConfig],
 ) -> Result<PortConfig, TaskFault> {
+    // The user has chosen the number.
     if wanted.published != 0 {
         return Ok(wanted.clone());
     }
-    let is_used = |port: u16| {
-        let same = |it: &PortConfig| it.protocol == wanted.protocol && it.published == port;
-        earlier.iter().chain(&service.spec.endpoint.ports).any(same)
+    let is_used_by_service = |number: u16| {
+        let mut own_ports = allocated.iter().chain(&service.spec.endpoint.ports);
+        own_ports.any(|port| port.protocol == wanted.protocol && port.published == number)
     };
     // Keep the port that was chosen earlier, so that clients can continue to use it.
-    let before = service.endpoint.ports.iter().find(|port| {
+    let current = service.endpoint.ports.iter().find(|port| {
         (port.protocol, port.target) == (wanted.protocol, wanted.target)
             && CHOSEN_PORTS.contains(&port.published)
-            && !is_used(port.published)
+            && !is_used_by_service(port.published)
     });
-    let published = match before {
-        Some(before) => before.published,
-        None => free_port(builder, wanted.protocol, is_used)?,
+    let published = match current {
+        Some(current) => current.published,
+        None => free_port(builder, wanted.protocol, is_used_by_service)?,
     };
     Ok(PortConfig { published, ..wanted.clone() })
 }
 
+/// Takes the lowest free port in [`CHOSEN_PORTS`], if possible one on which no host listens.
 fn free_port(
     builder: &mut PlanBuilder<'_>,
     protocol: Protocol,
-    is_used: impl Fn(u16) -> bool,
+    is_used_by_service: impl Fn(u16) -> bool,
 ) -> Result<u16, TaskFault> {
     // Exclude the port of VXLAN, which can be in this range.
     let vxlan = builder.view.cluster().map(|cluster| (Protocol::Udp, cluster.data_path_port));
     let mut free = CHOSEN_PORTS.filter(|port| {
-        !is_used(*port)
+        !is_used_by_service(*port)
             && vxlan != Some((protocol, *port))
             && !builder.given.ports.contains(&(protocol, *port))
             && builder.view.port_holder(protocol, *port).is_none()
@@ -121,15 +128,17 @@ fn free_port(
     };
     // If processes of nodes listen on every port, take one of them anyway. Otherwise a few nodes
     // could prevent all new services.
-    let free = free.clone().find(|port| !has_listener(port)).or_else(|| free.next());
-    let port = free.ok_or_else(|| {
+    let without_listener = free.clone().find(|port| !has_listener(port));
+    let Some(port) = without_listener.or_else(|| free.next()) else {
         let (first, last) = CHOSEN_PORTS.into_inner();
-        TaskFault::NoPublishedPort { first, last }
-    })?;
+        return Err(TaskFault::NoPublishedPort { first, last });
+    };
     builder.given.ports.insert((protocol, port));
     Ok(port)
 }
 
+/// Keeps or takes the service's virtual addresses on a network.
+///
 /// A fixed address is the virtual address of a service with several tasks. A service whose task has the
 /// fixed address gets none on that network, so that its name resolves to the task.
 fn virtual_ips_on(
@@ -137,19 +146,33 @@ fn virtual_ips_on(
     service: &Service,
     id: NetworkId,
 ) -> Result<Vec<VirtualIp>, Missing> {
-    let had = service.endpoint.virtual_ips.iter().filter(|it| it.network == id);
-    let had: Vec<_> = had.map(|it| it.address).collect();
-    let network = builder.view.network(&id).cloned();
-    let network = network.ok_or_else(|| TaskFault::NetworkRemoved { network: id.to_string() })?;
-    let mut wanted = service.spec.task.networks.iter();
-    let wanted = wanted.find(|it| it.target == NetworkTarget::Network(id));
-    let mut fixed = service.spec.task.fixed_addresses().filter(|(network, _)| *network == id);
-    // After a scale-up, the only task keeps the address until it is replaced.
-    let is_held =
-        |address| builder.view.tasks_of_service(&service.id).any(|task| holds(task, id, address));
-    if fixed.any(|(_, address)| service.spec.has_one_task() || is_held(address)) {
+    let Some(network) = builder.view.network(&id).cloned() else {
+        return Err(Some(TaskFault::NetworkRemoved { network: id.to_string() }));
+    };
+    if has_task_with_fixed_address(builder.view, service, id) {
         return Ok(Vec::new());
     }
-    let addresses = take_all(builder, &network, wanted, &had)?;
+    let current = service.endpoint.virtual_ips.iter().filter(|vip| vip.network == id);
+    let had: Vec<_> = current.map(|vip| vip.address).collect();
+    let target = NetworkTarget::Network(id);
+    let attachment = service.spec.task.networks.iter().find(|config| config.target == target);
+    let addresses = take_all(builder, &network, attachment, &had)?;
     Ok(addresses.into_iter().map(|address| VirtualIp { network: id, address }).collect())
+}
+
+/// Whether the service has a fixed address on the network that belongs to its task.
+fn has_task_with_fixed_address(view: &Snapshot, service: &Service, id: NetworkId) -> bool {
+    for (network, address) in service.spec.task.fixed_addresses() {
+        if network != id {
+            continue;
+        }
+        if service.spec.has_one_task() {
+            return true;
+        }
+        // After a scale-up, the only task keeps the address until it is replaced.
+        if view.tasks_of_service(&service.id).any(|task| holds(task, id, address)) {
+            return true;
+        }
+    }
+    false
 }

@@ -24,29 +24,30 @@ pub(crate) fn tasks(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) {
     }
 }
 
-/// Allocates for a task in state NEW.
+/// Gives a task in state NEW its addresses and passes it to the scheduler, or stores why it must wait.
 pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
-    let due = task.status.state == TaskState::New && task.wanted();
-    if !due || builder.touched(task.id) {
+    let needs_addresses = task.status.state == TaskState::New && task.wanted();
+    if !needs_addresses || builder.touched(task.id) {
         return;
     }
-    let waits = task.service().and_then(|service| builder.held_back(service)).cloned();
-    let outcome = match waits {
+    let unmet_dependency = task.service().and_then(|service| builder.held_back(service)).cloned();
+    let outcome = match unmet_dependency {
         Some(fault) => Err(Some(fault)),
         None => pending(builder, task.id, &task.template),
     };
     match outcome {
-        Ok(pending) => {
-            let group = builder.decide_on(task, Reason::Allocated, Vec::new(), vec![pending]);
+        Ok(set_pending) => {
+            let group = builder.decide_on(task, Reason::Allocated, Vec::new(), vec![set_pending]);
             if let Some(group) = group {
                 builder.wait(PendingTask::of(task, TargetGroup::Existing(group)));
             }
         }
-        Err(missing) if missing != task.status.fault => {
+        // The task already shows this reason.
+        Err(missing) if missing == task.status.fault => {}
+        Err(missing) => {
             let explanation = Change::ExplainTask(task.id, missing);
             builder.decide_on(task, Reason::NotAllocated, Vec::new(), vec![explanation]);
         }
-        Err(_) => {}
     }
 }
 
@@ -61,15 +62,19 @@ pub(crate) fn pending(
     template: &Template,
 ) -> Result<Change, Missing> {
     let service = template.service;
+    // This plan has already found that the service, or another of its tasks, lacks something.
     if let Some(missing) = service.and_then(|service| builder.lacks(service)) {
         return Err(missing.clone());
     }
-    let attachments = attachments(builder, template);
-    if let Err(missing) = &attachments {
-        let lacking = service.map_or(ObjectId::Task(id), ObjectId::Service);
-        builder.lack(lacking, missing.clone());
+    match attachments(builder, template) {
+        Ok(attachments) => Ok(Change::SetTaskPending(id, attachments)),
+        Err(missing) => {
+            // Record the lack, so that the task is planned again when an address is released.
+            let owner = service.map_or(ObjectId::Task(id), ObjectId::Service);
+            builder.lack(owner, missing.clone());
+            Err(missing)
+        }
     }
-    attachments.map(|attachments| Change::SetTaskPending(id, attachments))
 }
 
 /// Whether `new` cannot get its addresses before `old` has ended, because `old` has one that it asks for.
@@ -117,6 +122,7 @@ pub(super) fn holds(task: &Task, network: NetworkId, address: IpAddr) -> bool {
         && attachments.flat_map(|it| &it.addresses).any(|it| it.ip() == address)
 }
 
+/// Takes addresses on the networks that the spec names, and on those that its routes and published ports need.
 fn attachments(
     builder: &mut PlanBuilder<'_>,
     template: &Template,

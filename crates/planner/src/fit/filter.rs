@@ -13,6 +13,7 @@ use super::requirements::{Needs, Requirements};
 use super::volume_rule::VolumeRule;
 use crate::facts::platform;
 
+/// Whether one filter lets the node run the task.
 fn passes(filter: Filter, task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
     match filter {
         Filter::Volume => allows(&task.volumes.rule, node, info),
@@ -33,6 +34,7 @@ fn passes(filter: Filter, task: &Requirements<'_>, node: &Node, info: &NodeInfo)
     }
 }
 
+/// Whether the volumes of a task allow the node.
 fn allows(rule: &VolumeRule, node: &Node, info: &NodeInfo) -> bool {
     match rule {
         VolumeRule::Any => true,
@@ -57,6 +59,7 @@ pub(crate) fn volume_refusal(rule: &VolumeRule) -> String {
     if let VolumeRule::Pinned { tie, problem: None, .. } = rule {
         return tie.to_string();
     }
+    // The other rules have the message that a task gets if they exclude its only node.
     let mut refused = Refusals::default();
     refused.count(Filter::Volume);
     unplaced(rule, refused).message()
@@ -85,14 +88,18 @@ pub(crate) fn has_capacity(task: &Requirements<'_>, node: &Node, info: &NodeInfo
 
 /// Why a task waits. If its volumes are part of the reason, they come first.
 pub(crate) fn unplaced(rule: &VolumeRule, mut refused: Refusals) -> TaskFault {
-    let of_volumes = refused.take(Filter::Volume);
+    // From here on, `refused` counts only the nodes that the volumes allow.
+    let excluded_by_volumes = refused.take(Filter::Volume);
     let unsuitable = TaskFault::NoSuitableNode { refused };
     match rule {
+        // The node with the data takes tasks, but another filter excludes it.
         VolumeRule::Pinned { tie, problem: None, .. } => {
             TaskFault::DataNodeUnsuitable { tie: tie.clone(), cause: Box::new(unsuitable) }
         }
-        _ if of_volumes == 0 => unsuitable,
+        // The volumes are not part of the reason.
+        _ if excluded_by_volumes == 0 => unsuitable,
         VolumeRule::Any => unsuitable,
+        // The volumes allow no node at all, and the rule says why.
         VolumeRule::Pinned { problem: Some(fault), .. } | VolumeRule::Blocked(fault) => {
             fault.clone()
         }
@@ -107,10 +114,12 @@ pub(crate) fn unplaced(rule: &VolumeRule, mut refused: Refusals) -> TaskFault {
     }
 }
 
+/// Whether enough of a resource is left. A task that reserves none fits even on an overcommitted node.
 const fn fits(wanted: i64, total: i64, used: i64) -> bool {
     wanted == 0 || wanted <= total.saturating_sub(used)
 }
 
+/// Whether the node has enough CPUs, memory and user-defined resources left for the task.
 fn resources(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
     let wanted = &task.template.spec.resources.reservations;
     let has = &node.description;
@@ -119,8 +128,8 @@ fn resources(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
         && generic::assign(&task.template.spec, has, info).is_some()
 }
 
-/// The name of a plug-in may have the tag `latest`. If a node reports no plug-ins at all, the check
-/// always succeeds.
+/// Whether the node has the plug-in, with or without the tag `latest`. A node that reports no plug-ins at
+/// all passes.
 pub(crate) fn has_plugin(node: &Node, needs: Needs<'_>) -> bool {
     let plugins = &node.description.plugins;
     if plugins.is_empty() {

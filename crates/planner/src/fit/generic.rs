@@ -79,17 +79,20 @@ pub(crate) fn claim(
     info: &NodeInfo,
 ) -> Option<Vec<GenericResource>> {
     let mut given = Vec::new();
-    for wanted in wanted {
+    for reservation in wanted {
         // The API only accepts amounts.
-        let GenericResource::Discrete { kind, value } = wanted else { return None };
+        let GenericResource::Discrete { kind, value: amount } = reservation else { return None };
         match left(kind, has, info) {
             Left::Units(mut units) => {
                 // `gpu` and `nvidia.com/gpu` are two kinds with the same units.
                 units.retain(|unit| !given.contains(*unit));
-                let count = usize::try_from(*value).ok().filter(|count| *count <= units.len())?;
+                let count = usize::try_from(*amount).ok()?;
+                if count > units.len() {
+                    return None;
+                }
                 given.extend(units.into_iter().take(count).cloned());
             }
-            Left::Number(left) if *value <= left => given.push(wanted.clone()),
+            Left::Number(left) if *amount <= left => given.push(reservation.clone()),
             Left::Number(_) => return None,
         }
     }
@@ -114,30 +117,30 @@ impl Left<'_> {
     }
 }
 
-/// Computes the free units of one kind.
+/// Computes the free units of one kind. If the node has named units of that kind, its amount is ignored.
 pub(crate) fn left<'n>(kind: &str, has: &'n [GenericResource], info: &NodeInfo) -> Left<'n> {
-    let mut units = Vec::new();
-    let mut number = 0_i64;
-    let mut is_named = false;
+    let mut free_units = Vec::new();
+    let mut total_amount = 0_i64;
+    let mut has_named_units = false;
     for resource in has {
         match resource {
-            GenericResource::Named { kind: of, value } if cdi::is_of_kind(kind, of) => {
-                is_named = true;
-                if info.units(of, value) == 0 {
-                    units.push(resource);
+            GenericResource::Named { kind: its_kind, value } if cdi::is_of_kind(kind, its_kind) => {
+                has_named_units = true;
+                if info.units(its_kind, value) == 0 {
+                    free_units.push(resource);
                 }
             }
-            GenericResource::Discrete { kind: of, value } if of == kind => {
-                number = number.saturating_add(*value);
+            GenericResource::Discrete { kind: its_kind, value } if its_kind == kind => {
+                total_amount = total_amount.saturating_add(*value);
             }
             _ => {}
         }
     }
-    if is_named {
-        units.sort_unstable();
-        return Left::Units(units);
+    if has_named_units {
+        free_units.sort_unstable();
+        return Left::Units(free_units);
     }
-    Left::Number(number.saturating_sub(info.units(kind, "")))
+    Left::Number(total_amount.saturating_sub(info.amount(kind)))
 }
 
 #[cfg(test)]

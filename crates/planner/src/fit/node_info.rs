@@ -141,6 +141,7 @@ impl NodeSet {
         }
     }
 
+    /// Counts a task of the snapshot.
     fn add(&mut self, task: &Arc<Task>) {
         if let Some(node) = counted_on(task) {
             self.info_mut(node).add_task(used(task));
@@ -178,6 +179,11 @@ impl NodeInfo {
         self.generic.get(&(kind.to_owned(), name.to_owned())).copied().unwrap_or(0)
     }
 
+    /// The amount in use of a kind that has no named units.
+    pub(crate) fn amount(&self, kind: &str) -> i64 {
+        self.units(kind, "")
+    }
+
     /// Number of tasks that use a named unit without a reservation.
     pub(crate) fn sharers(&self, kind: &str, name: &str) -> i64 {
         let tasks = self.sharers.get(&(kind.to_owned(), name.to_owned()));
@@ -207,6 +213,7 @@ impl NodeInfo {
         }
     }
 
+    /// Adds everything that a task uses if `sign` is 1, and subtracts it if it is -1.
     fn change(&mut self, task: Use<'_>, sign: i64) {
         let reserved = &task.template.spec.resources.reservations;
         self.nano_cpus = self.nano_cpus.saturating_add(sign * reserved.nano_cpus);
@@ -227,7 +234,8 @@ impl NodeInfo {
         self.hold(&task.template.spec, task.generic, sign);
     }
 
-    /// As [`Self::give`] for the resources of a task, which may share some of them.
+    /// Adds (`sign` 1) or subtracts (-1) a task's user-defined resources. For a named unit that the task
+    /// hasn't reserved, it also counts as a sharer.
     pub(crate) fn hold(&mut self, spec: &TaskSpec, generic: &[GenericResource], sign: i64) {
         self.give(generic, sign);
         for unit in generic {
@@ -262,6 +270,7 @@ pub(crate) fn host_ports(ports: &[PortConfig]) -> impl Iterator<Item = Port> {
     ports.iter().filter(host).map(|port| (port.protocol, port.published))
 }
 
+/// The node whose resources the task uses; `None` before its assignment and after its end.
 fn counted_on(task: &Task) -> Option<NodeId> {
     if task.may_run() { task.node } else { None }
 }
@@ -276,6 +285,7 @@ pub(crate) fn used(task: &Task) -> Use<'_> {
     }
 }
 
+/// Adds `sign` to the count of a key. A count of zero has no entry.
 #[allow(clippy::needless_pass_by_value, reason = "most keys are ids, which are copied")]
 fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, u64>, key: K, sign: i64) {
     let count = counts.entry(key.clone()).or_insert(0);

@@ -99,19 +99,34 @@ fn networks<'a>(template: &'a Template, view: &'a Snapshot) -> impl Iterator<Ite
     own.chain(proxy).chain(ingress).map(AsRef::as_ref)
 }
 
+/// The volume, network and log drivers that a spec names. An empty name stands for the default driver.
 fn plugins<'a>(spec: &'a TaskSpec, view: &'a Snapshot) -> Vec<Needs<'a>> {
+    let mut plugins = Vec::new();
+    let mut require = |kind: &'static str, name: &'a str| {
+        if !name.is_empty() {
+            plugins.push(Needs { kind, name });
+        }
+    };
     let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
-    let volumes = mounts.iter().filter_map(volume_driver);
-    let volumes = volumes.filter(|name| *name != "local").map(|name| ("Volume", name));
-    let networks = spec.networks.iter().filter_map(|network| match &network.target {
-        NetworkTarget::Network(id) => Some(view.network(id)?.spec.driver.name.as_str()),
-        _ => None,
-    });
-    let networks = networks.map(|name| ("Network", name));
-    let log = spec.log_driver.iter().map(|driver| driver.name.as_str());
-    let log = log.filter(|name| *name != "none").map(|name| ("Log", name));
-    let all = volumes.chain(networks).chain(log).filter(|(_, name)| !name.is_empty());
-    all.map(|(kind, name)| Needs { kind, name }).collect()
+    for driver in mounts.iter().filter_map(volume_driver) {
+        // Every node has local volumes.
+        if driver != "local" {
+            require("Volume", driver);
+        }
+    }
+    for attachment in &spec.networks {
+        if let NetworkTarget::Network(id) = &attachment.target
+            && let Some(network) = view.network(id)
+        {
+            require("Network", network.spec.driver.name.as_str());
+        }
+    }
+    if let Some(driver) = &spec.log_driver
+        && driver.name != "none"
+    {
+        require("Log", driver.name.as_str());
+    }
+    plugins
 }
 
 fn volume_driver(mount: &Mount) -> Option<&str> {

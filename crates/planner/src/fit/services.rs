@@ -31,6 +31,7 @@ pub(crate) fn group_refusal<'s>(
     for &(service, tasks) in services {
         let template = Template::of(service.id, service.meta.spec_version, &service.spec);
         let requirements = Requirements::of(&template, view);
+        // A service without tasks is checked as if it had one.
         for _ in 0..tasks.max(1) {
             if let Some(filter) = first_refusal(&requirements, node, info) {
                 return Some((service, filter));
@@ -53,8 +54,12 @@ pub(crate) fn best_node_for(
         view.nodes().filter(|it| it.takes_tasks() && is_candidate(it)).collect();
     nodes.sort_by_key(|node| {
         let info = node_set.info(node.id);
-        let members = services.iter().filter(|(service, _)| service.spec.has_members());
-        let members: u64 = members.map(|(service, _)| info.of_service(Some(service.id))).sum();
+        let mut members = 0;
+        for (service, _) in services {
+            if service.spec.has_members() {
+                members += info.of_service(Some(service.id));
+            }
+        }
         (members, info.wanted)
     });
     let best = nodes.iter().find(|it| group_refusal(view, &mut node_set, services, it).is_none());

@@ -6,7 +6,7 @@
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
-use swarm_types::object::revision::{Revision, RevisionKind};
+use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, ClusterTime, Service, TaskState};
@@ -32,16 +32,24 @@ impl<'v> FailedUpdate<'v> {
     ) -> Option<Self> {
         // An attempt has no state if it found no task to replace.
         service.update_state()?;
-        let is_open = |it: &&Revision| {
-            it.kind == RevisionKind::Rollback || is_wanted(&it.spec) && !it.has_completed
-        };
-        let open = service.revisions.iter().rev().take_while(is_open);
-        let mut failed = open.filter_map(|it| {
-            let update = it.update.as_ref().filter(|it| it.state == UpdateState::Paused)?;
-            Some((&*it.spec, update.cause.as_ref()))
-        });
-        let (spec, cause) = failed.next()?;
-        Some(Self { service, spec, cause, attempts: 1 + failed.count() })
+        let mut failed: Option<Self> = None;
+        for revision in service.revisions.iter().rev() {
+            // The series of attempts has only rollbacks between them. It reaches back to a revision that
+            // has another spec or has succeeded.
+            let is_in_series = revision.kind == RevisionKind::Rollback
+                || (is_wanted(&revision.spec) && !revision.has_completed);
+            if !is_in_series {
+                break;
+            }
+            let Some(update) = &revision.update else { continue };
+            // A failure pauses the update. The newest one gives the spec and the cause.
+            if update.state == UpdateState::Paused {
+                let spec = &*revision.spec;
+                let cause = update.cause.as_ref();
+                failed.get_or_insert(Self { service, spec, cause, attempts: 0 }).attempts += 1;
+            }
+        }
+        failed
     }
 
     /// When the next attempt starts; `None` while an attempt or its rollback is running.
@@ -50,9 +58,10 @@ impl<'v> FailedUpdate<'v> {
         (!self.service.is_updating()).then_some(at)
     }
 
-    /// The rollback or the next attempt, if one is due.
+    /// The rollback or the next attempt, if one is due. During the back-off, asks for a wake-up at its end.
     pub(super) fn next_step(&self, builder: &mut PlanBuilder<'_>) -> Option<Change> {
         let service = self.service;
+        // The failed update has left a node without a proxy.
         if service.update_state() == Some(UpdateState::Paused) && has_gap(builder.view, service) {
             let start = builder.now.max(service.meta.updated_at);
             let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start);
@@ -71,10 +80,12 @@ impl<'v> FailedUpdate<'v> {
 /// Whether a node has a task of the current spec and no proxy that serves, and a rollback would help. A node
 /// that never had a proxy doesn't undo an update that works on others.
 fn has_gap(view: &Snapshot, service: &Service) -> bool {
-    let tasks = view.tasks_of_service(&service.id).filter(|it| it.wanted() && !view.is_lost(it));
-    let new = Vec::from_iter(tasks.filter(|it| it.is_up_to_date(service)));
-    let works_nowhere = !new.iter().any(|it| it.status.is_healthy());
-    let assigned = new.iter().filter(|it| it.status.state >= TaskState::Assigned);
+    let updated: Vec<_> = view
+        .tasks_of_service(&service.id)
+        .filter(|task| task.wanted() && !view.is_lost(task) && task.is_up_to_date(service))
+        .collect();
+    let works_nowhere = !updated.iter().any(|task| task.status.is_healthy());
+    let assigned = updated.iter().filter(|task| task.status.state >= TaskState::Assigned);
     assigned.filter_map(|task| task.node).any(|node| {
         let tasks = || view.tasks_of_service_on_node(&service.id, &node);
         // The old or the new proxy serves there.

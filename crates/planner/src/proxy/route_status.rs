@@ -49,12 +49,18 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
         });
         let certificate = view.certificate_by_name(route.host.as_str());
         let issued = certificate.and_then(|it| it.issued.as_ref());
-        let last_fault =
+        let certificate_fault =
             certificate.and_then(|it| it.fault()).cloned().map(RouteFault::Certificate);
+        // A route shows only its first blocker.
         let blocker = service_blocker(service, &route, shared)
             .or_else(|| proxy.clone())
             .or_else(|| certificate_blocker(view, certificate.map(|it| &**it), now))
-            .or_else(|| task_blocker(shared, last_fault.clone()));
+            .or_else(|| task_blocker(shared, certificate_fault.clone()));
+        let fault = match &blocker {
+            Some(blocker) => blocker.fault.clone(),
+            // The route is served, but the renewal of its certificate may be failing.
+            None => certificate_fault,
+        };
 
         RouteStatus {
             address: route.address(),
@@ -66,7 +72,7 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             expires_at: issued.map(|it| it.not_after),
             waits_for: blocker.as_ref().map(|it| it.need),
             is_stuck: blocker.as_ref().is_some_and(|it| it.is_stuck),
-            faults: Vec::from_iter(blocker.map_or(last_fault, |it| it.fault)),
+            faults: Vec::from_iter(fault),
             requests: Default::default(),
             is_failing: false,
         }
@@ -86,6 +92,7 @@ fn service_blocker(service: &Service, route: &Route, status: &ServiceStatus) -> 
     if route.redirect_to.is_none() && status.login.is_some() {
         return status.login.clone();
     }
+    // A node has rejected the last task. That blocks the route only if no other task is healthy.
     let rejection = status.rejection.clone()?;
     task_blocker(status, Some(rejection))
 }
@@ -98,6 +105,7 @@ fn task_blocker(status: &ServiceStatus, fault: Option<RouteFault>) -> Option<Blo
     Some(Blocker { need: RouteNeed::Task, fault, is_stuck: false })
 }
 
+/// `None` if the route has a valid certificate. It is stuck if the last attempt has failed and none follows soon.
 fn certificate_blocker(
     view: &Snapshot,
     certificate: Option<&Certificate>,
@@ -106,18 +114,20 @@ fn certificate_blocker(
     let Some(certificate) = certificate else {
         return Some(Blocker { need: RouteNeed::Certificate, fault: None, is_stuck: false });
     };
-    let attempts = certificate.attempts.as_ref();
-    let is_retried_late =
-        attempts.is_some_and(|it| it.retry_at.is_none_or(|at| at > now.after(MAX_RETRY_WAIT)));
+    let is_tried_soon = match &certificate.attempts {
+        Some(attempts) => attempts.retry_at.is_some_and(|at| at <= now.after(MAX_RETRY_WAIT)),
+        // The first attempt is still to come.
+        None => true,
+    };
     // The check has met a proxy that was starting, and the next one follows soon.
-    if !is_retried_late && was_checked_too_early(view, certificate) {
+    if is_tried_soon && was_checked_too_early(view, certificate) {
         return Some(Blocker { need: RouteNeed::Proxy, fault: None, is_stuck: false });
     }
     if certificate.valid(now).is_some() {
         return None;
     }
     let fault = certificate.fault().cloned().map(RouteFault::Certificate);
-    let is_stuck = is_retried_late && fault.is_some();
+    let is_stuck = fault.is_some() && !is_tried_soon;
     Some(Blocker { need: RouteNeed::Certificate, fault, is_stuck })
 }
 
@@ -129,9 +139,12 @@ pub(crate) fn was_checked_too_early(view: &Snapshot, certificate: &Certificate) 
     if certificate.issued.is_some() || attempts.orders > 0 || attempts.checks == 0 {
         return false;
     }
-    let tasks = view.proxy().into_iter().flat_map(|it| view.tasks_of_service(&it.id));
-    let mut first = tasks.filter(|it| it.wanted() && it.replaces.is_none() && !view.is_lost(it));
-    first.any(|task| {
+    let Some(proxy) = view.proxy() else { return false };
+    // A task that replaces no other is the first proxy on its node.
+    let mut first_proxies = view
+        .tasks_of_service(&proxy.id)
+        .filter(|task| task.wanted() && task.replaces.is_none() && !view.is_lost(task));
+    first_proxies.any(|task| {
         let listens_at = if task.status.state == TaskState::Running {
             task.ran_at.after(PROXY_LISTEN_TIME)
         } else {
@@ -143,16 +156,25 @@ pub(crate) fn was_checked_too_early(view: &Snapshot, certificate: &Certificate) 
 
 /// `None` unless a login keeps all clients from the service.
 fn login_blocker(view: &Snapshot, service: &Service) -> Option<Blocker> {
-    let (fault, is_stuck) = match view.route_auth(&service.spec) {
-        Err(closed) => (closed, true),
-        Ok(auth) => {
-            let idle =
-                view.service(&auth.service?).filter(|it| !runs(view, it) && runs(view, service))?;
-            let down = RouteFault::AuthDown { service: idle.spec.annotations.name.clone() };
-            (stop_fault(idle).unwrap_or(down), false)
+    let auth = match view.route_auth(&service.spec) {
+        Ok(auth) => auth,
+        // The login cannot be set up, so the proxy answers all requests with 503.
+        Err(fault) => {
+            return Some(Blocker { need: RouteNeed::Login, fault: Some(fault), is_stuck: true });
         }
     };
-    Some(Blocker { need: RouteNeed::Login, fault: Some(fault), is_stuck })
+    // Only forward auth depends on another service.
+    let auth_service = view.service(&auth.service?)?;
+    if runs(view, auth_service) {
+        return None;
+    }
+    // The service itself is down too, and the route reports that instead.
+    if !runs(view, service) {
+        return None;
+    }
+    let down = RouteFault::AuthDown { service: auth_service.spec.annotations.name.clone() };
+    let fault = stop_fault(auth_service).unwrap_or(down);
+    Some(Blocker { need: RouteNeed::Login, fault: Some(fault), is_stuck: false })
 }
 
 /// The fault of the routes that need the service; `None` unless it is stopped.
@@ -164,7 +186,8 @@ pub(crate) fn stop_fault(service: &Service) -> Option<RouteFault> {
     })
 }
 
-/// Adds the route's request counts to its status.
+/// Adds the route's request counts to its status. A route that is served is marked as failing if most of its
+/// requests fail.
 pub fn add_requests(
     view: &Snapshot,
     route: &mut RouteStatus,
@@ -187,8 +210,14 @@ pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<
     if let Some(port) = route.port {
         return Ok(port);
     }
-    let mut tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
-    tasks.try_fold(0, |known, task| Ok(route.port_of(task)?.unwrap_or(known)))
+    // The route names no port, so it uses the one that the tasks' image exposes.
+    let mut last_reported = None;
+    for task in view.tasks_of_service(&service.id).filter(|task| task.wanted()) {
+        if let Some(port) = route.port_of(task)? {
+            last_reported = Some(port);
+        }
+    }
+    Ok(last_reported.unwrap_or(0))
 }
 
 /// Why a node rejected the last task that has ended, such as an image without a single port.
@@ -209,14 +238,19 @@ pub(crate) fn runs(view: &Snapshot, service: &Service) -> bool {
 
 /// `None` if the proxy runs on at least one node.
 fn proxy_blocker(view: &Snapshot) -> Option<Blocker> {
-    let service = view.proxy();
-    if service.is_some_and(|it| runs(view, it)) {
+    let blocker = |fault| Blocker { need: RouteNeed::Proxy, fault, is_stuck: false };
+    // The planner has yet to create the proxy.
+    let Some(proxy) = view.proxy() else { return Some(blocker(None)) };
+    if runs(view, proxy) {
         return None;
     }
-    let tasks = Vec::from_iter(service.into_iter().flat_map(|it| view.tasks_of_service(&it.id)));
-    let fault = match tasks.iter().rev().find_map(|task| task.status.fault.as_ref()) {
-        Some(fault) => Some(RouteFault::ProxyFails { cause: Box::new(fault.to_fault()) }),
-        None => (service.is_some() && tasks.is_empty()).then_some(RouteFault::ProxyWithoutTask),
-    };
-    Some(Blocker { need: RouteNeed::Proxy, fault, is_stuck: false })
+    let tasks = Vec::from_iter(view.tasks_of_service(&proxy.id));
+    if tasks.is_empty() {
+        return Some(blocker(Some(RouteFault::ProxyWithoutTask)));
+    }
+    // Without a fault, the proxy is still starting.
+    let last_fault = tasks.iter().rev().find_map(|task| task.status.fault.as_ref());
+    let fault =
+        last_fault.map(|fault| RouteFault::ProxyFails { cause: Box::new(fault.to_fault()) });
+    Some(blocker(fault))
 }

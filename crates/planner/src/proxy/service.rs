@@ -47,6 +47,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     let Some(https) = view.cluster().map(|cluster| &cluster.spec.https) else { return };
     let network = view.proxy_network().map(|network| network.id);
     let (about, change) = match (view.needs_proxy(), network, view.proxy()) {
+        // The cluster now needs a proxy. The network comes first, and the service in a later round.
         (true, None, _) => {
             let network = Network::new(builder.ids().draw(), network_spec(view));
             (ObjectId::Network(network.id), Change::CreateNetwork(Box::new(network)))
@@ -55,6 +56,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             let service = Service::new(builder.ids().draw(), service_spec(https, network, None));
             (ObjectId::Service(service.id), Change::CreateService(Box::new(service)))
         }
+        // The proxy exists, but the settings or this release may ask for another spec.
         (true, Some(network), Some(service)) => {
             let spec = with_restart_of(&service.spec, service_spec(https, network, Some(service)));
             let change = match failed_update(view) {
@@ -65,6 +67,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             let Some(change) = change else { return };
             (ObjectId::Service(service.id), change)
         }
+        // Nothing needs the proxy any more. Its service is removed first, and the network in a later round.
         (false, _, Some(service)) => {
             (ObjectId::Service(service.id), Change::RemoveService(service.id))
         }
@@ -74,12 +77,17 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
         (false, None, None) => return,
     };
     let changes = vec![change];
-    // For example, the network stays until its last task has ended. That event starts a round.
-    if view.after(&changes).is_ok() {
-        let version = view.proxy().map(|it| Expected::SpecVersion(it.meta.spec_version));
-        let expect = version.map(|what| Expect { object: about, what });
-        builder.decide(Reason::Proxy, about, Vec::from_iter(expect), changes);
+    // The state would refuse the change for now. For example, the network stays until its last task has
+    // stopped. That event starts a round.
+    if view.after(&changes).is_err() {
+        return;
     }
+    let mut expect = Vec::new();
+    if let Some(service) = view.proxy() {
+        expect
+            .push(Expect { object: about, what: Expected::SpecVersion(service.meta.spec_version) });
+    }
+    builder.decide(Reason::Proxy, about, expect, changes);
 }
 
 /// The failed attempts to bring the proxy in line with the settings and with this release.
@@ -96,8 +104,8 @@ fn default_version(https: &HttpsConfig, current: Option<&Service>) -> Option<Ver
     if !https.proxy_image.is_empty() {
         return None;
     }
-    let recorded = current.and_then(|it| it.spec.annotations.labels.get(VERSION_LABEL));
-    let recorded = recorded.and_then(|it| Version::parse(it));
+    let label = current.and_then(|service| service.spec.annotations.labels.get(VERSION_LABEL));
+    let recorded = label.and_then(|text| Version::parse(text));
     recorded.max(Some(TRAEFIK.minimum))
 }
 
@@ -112,6 +120,8 @@ fn network_spec(view: &Snapshot) -> NetworkSpec {
     spec
 }
 
+/// The spec that the proxy should have with these settings. Its `current` service keeps the default image
+/// from being downgraded.
 fn service_spec(https: &HttpsConfig, network: NetworkId, current: Option<&Service>) -> ServiceSpec {
     let version = default_version(https, current);
     let mut container = ContainerSpec {
@@ -160,7 +170,8 @@ fn service_spec(https: &HttpsConfig, network: NetworkId, current: Option<&Servic
     spec
 }
 
-/// The host translates only the destination of such a port, so Traefik sees the client's address.
+/// The proxy's ports, in host mode. The host translates only the destination of such a port, so Traefik sees
+/// the client's address.
 fn ports(host_ip: Option<IpAddr>) -> Vec<PortConfig> {
     let port = |(published, target)| PortConfig {
         published,
@@ -284,31 +295,42 @@ pub enum ProxyRefusal {
 ///
 /// The first change that only the planner may make.
 pub fn check_proxy(view: &Snapshot, changes: &[Change]) -> Result<(), ProxyRefusal> {
-    let proxy = |id: &ServiceId| view.proxy().filter(|service| service.id == *id);
-    let network = view.proxy_network().map(|network| network.id);
-    let check_other = |spec: &ServiceSpec| {
-        let mut targets = spec.task.networks.iter().map(|it| it.target);
-        if is_name(&spec.annotations.name) {
-            Err(ProxyRefusal::Name)
-        } else if targets.any(|it| Some(it) == network.map(NetworkTarget::Network)) {
-            Err(ProxyRefusal::Network)
-        } else {
-            Ok(())
+    changes.iter().try_for_each(|change| check_change(view, change))
+}
+
+/// Refuses a change that only the planner may make.
+fn check_change(view: &Snapshot, change: &Change) -> Result<(), ProxyRefusal> {
+    let as_proxy = |id: &ServiceId| view.proxy().filter(|service| service.id == *id);
+    let proxy_network = view.proxy_network().map(|network| network.id);
+    match change {
+        Change::CreateService(service) => check_user_service(&service.spec, proxy_network),
+        Change::UpdateService(id, spec) | Change::ReviseService(id, spec, _) => {
+            let Some(proxy) = as_proxy(id) else { return check_user_service(spec, proxy_network) };
+            let only_restarts = with_restart_of(spec, proxy.spec.clone()) == **spec;
+            if only_restarts { Ok(()) } else { Err(ProxyRefusal::Update) }
         }
-    };
-    changes.iter().try_for_each(|change| match change {
-        Change::CreateService(service) => check_other(&service.spec),
-        Change::UpdateService(id, spec) | Change::ReviseService(id, spec, _) => match proxy(id) {
-            Some(stored) if with_restart_of(spec, stored.spec.clone()) == **spec => Ok(()),
-            Some(_) => Err(ProxyRefusal::Update),
-            None => check_other(spec),
-        },
-        Change::RollbackService(id, _) if proxy(id).is_some() => Err(ProxyRefusal::Update),
-        Change::RemoveService(id) if proxy(id).is_some() => Err(ProxyRefusal::Removal),
+        Change::RollbackService(id, _) if as_proxy(id).is_some() => Err(ProxyRefusal::Update),
+        Change::RemoveService(id) if as_proxy(id).is_some() => Err(ProxyRefusal::Removal),
         Change::CreateNetwork(new) if is_name(&new.spec.annotations.name) => {
             Err(ProxyRefusal::Name)
         }
-        Change::RemoveNetwork(id) if network == Some(*id) => Err(ProxyRefusal::Removal),
+        Change::RemoveNetwork(id) if proxy_network == Some(*id) => Err(ProxyRefusal::Removal),
         _ => Ok(()),
-    })
+    }
+}
+
+/// Refuses a user's service that takes the proxy's name or joins its network.
+fn check_user_service(
+    spec: &ServiceSpec,
+    proxy_network: Option<NetworkId>,
+) -> Result<(), ProxyRefusal> {
+    if is_name(&spec.annotations.name) {
+        return Err(ProxyRefusal::Name);
+    }
+    if let Some(id) = proxy_network
+        && spec.task.networks.iter().any(|network| network.target == NetworkTarget::Network(id))
+    {
+        return Err(ProxyRefusal::Network);
+    }
+    Ok(())
 }

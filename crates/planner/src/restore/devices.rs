@@ -5,16 +5,25 @@ use swarm_types::{Change, ObjectId, Reason};
 
 use crate::plan::builder::{PlanBuilder, decided_service};
 
-/// Removes such ties once their node is declared down, so a worker that has survived keeps its services. A
-/// device holds no data, and the next assignment records another node.
+/// In a restored cluster, frees the services that only devices tie to a lost node. A device holds no data,
+/// and the next assignment records another node.
 pub(crate) fn release_devices(builder: &mut PlanBuilder<'_>) {
     let view = builder.view;
-    let Some(cluster) = view.cluster().filter(|it| it.restored.is_some()) else { return };
-    for tie in view.all_folder_ties().iter().filter(|tie| tie.folders.iter().all(|it| it.is_device))
-    {
-        let lost =
-            view.tied_node(tie).filter(|it| cluster.is_former_node(it) && view.is_down(it.id));
-        let Some(node) = lost else { continue };
+    let Some(cluster) = view.cluster() else { return };
+    if cluster.restored.is_none() {
+        return;
+    }
+    for tie in view.all_folder_ties() {
+        // A folder may hold data, so its tie stays.
+        if tie.folders.iter().any(|folder| !folder.is_device) {
+            continue;
+        }
+        let Some(node) = view.tied_node(tie) else { continue };
+        // Wait until the node is declared down, so that a worker that has survived keeps its services.
+        let is_lost = cluster.is_former_node(node) && view.is_down(node.id);
+        if !is_lost {
+            continue;
+        }
         let mut expect = vec![builder.unchanged(node.id)];
         if let Some(service) = view.service_by_name(&tie.service) {
             expect.extend(decided_service(service));

@@ -57,8 +57,8 @@ struct Candidate<'a, 'r> {
     name: &'a str,
     record: Option<RecordedVolume<'r>>,
     /// All snapshots under its name.
-    named: &'a [BackupSnapshot],
-    /// Those with its data.
+    under_name: &'a [BackupSnapshot],
+    /// Those of them that hold this volume's data, oldest first.
     own: Vec<&'a BackupSnapshot>,
 }
 
@@ -72,21 +72,27 @@ pub fn plan_restore<'a>(
     is_drill: bool,
 ) -> Vec<VolumeRestore<'a>> {
     let mut all = Vec::new();
-    for (name, named) in &listing.snapshots {
-        let record = records.iter().find(|it| it.volume.name() == name).copied();
-        let volume = record.map(|it| it.volume);
+    for (name, under_name) in &listing.snapshots {
+        let record = records.iter().find(|record| record.volume.name() == name).copied();
+        let volume = record.map(|record| record.volume);
+        // No backup has the data of a `per-node` volume.
+        if volume.is_some_and(|volume| volume.scope == VolumeScope::PerNode) {
+            continue;
+        }
         let cataloged = listing.catalog.get(name);
-        let own = named.iter().filter(|it| has_data_of(it, volume, cataloged, written_at));
-        let own: Vec<_> = own.collect();
-        let has_data = !own.is_empty() || volume.is_some_and(|it| it.copy.has_data());
-        if has_data && volume.is_none_or(|it| it.scope != VolumeScope::PerNode) {
-            all.push(Candidate { name, record, named, own });
+        let own: Vec<_> = under_name
+            .iter()
+            .filter(|snapshot| has_data_of(snapshot, volume, cataloged, written_at))
+            .collect();
+        // A volume that had data but has no snapshot is listed too, so that the user learns of the loss.
+        if !own.is_empty() || volume.is_some_and(|volume| volume.copy.has_data()) {
+            all.push(Candidate { name, record, under_name, own });
         }
     }
     // A volume that a drill empties must not take part in the restore of its group, so it comes last.
-    all.sort_by_key(|it| it.own.is_empty());
+    all.sort_by_key(|volume| volume.own.is_empty());
     all.iter()
-        .map(|it| VolumeRestore { name: it.name, source: it.source(&all, is_drill) })
+        .map(|volume| VolumeRestore { name: volume.name, source: volume.source(&all, is_drill) })
         .collect()
 }
 
@@ -117,10 +123,11 @@ fn has_data_of(
 }
 
 impl<'a> Candidate<'a, '_> {
+    /// Chooses this volume's snapshot, or says why it gets none. `all` are the volumes of the restore.
     fn source(&self, all: &[Self], is_drill: bool) -> RestoreSource<'a> {
         let Some(newest) = self.own.last().copied() else {
             // Backups that have vanished must fail the drill.
-            let was_never_saved = self.named.is_empty()
+            let was_never_saved = self.under_name.is_empty()
                 && self.record.is_some_and(|it| it.volume.activity.last_backup.is_none());
             return if is_drill && was_never_saved {
                 RestoreSource::EmptyInDrill
@@ -134,31 +141,42 @@ impl<'a> Candidate<'a, '_> {
         if self.own.iter().all(|snapshot| self.has_abandoned(snapshot)) {
             return RestoreSource::Abandoned;
         }
-        self.newest_common(all).map_or(RestoreSource::NoCommonBackup, |it| self.check_origin(it))
+        match self.newest_common(all) {
+            Some(snapshot) => self.check_origin(snapshot),
+            None => RestoreSource::NoCommonBackup,
+        }
     }
 
+    /// Whether a restore or a failover has abandoned the data that the snapshot shows.
     fn has_abandoned(&self, snapshot: &BackupSnapshot) -> bool {
         let Some(record) = self.record else { return false };
         let started =
             Timestamp(0).after(snapshot.time.duration_since(UNIX_EPOCH).unwrap_or_default());
+        // A dump shows no single moment, so the start of its backup counts.
         let taken_at = snapshot.taken.as_ref().map_or(started, |span| *span.start());
         Lineage::of(record.volume).has_abandoned(taken_at)
     }
 
+    /// Whether its newest snapshot has the whole volume, and not only a folder.
     fn is_restorable(&self) -> bool {
         self.own.last().is_some_and(|it| it.path.is_none())
     }
 
-    /// Volumes that an earlier run has restored count too, so each run chooses the same backup.
+    /// The newest whole snapshot from a backup that also has all restorable volumes of the group. Volumes
+    /// that an earlier run has restored count too, so each run chooses the same backup.
     fn newest_common(&self, all: &[Self]) -> Option<&'a BackupSnapshot> {
         let group = self.group(all);
-        let members = || all.iter().filter(|it| group.contains(it.name) && it.is_restorable());
-        let mut whole = self.own.iter().rev().copied().filter(|it| it.path.is_none());
-        whole.find(|own| {
-            members().all(|member| {
-                member.own.iter().any(|it| it.backup == own.backup && !member.has_abandoned(it))
-            })
-        })
+        let members: Vec<&Self> = all
+            .iter()
+            .filter(|other| group.contains(other.name) && other.is_restorable())
+            .collect();
+        let mut whole = self.own.iter().rev().copied().filter(|snapshot| snapshot.path.is_none());
+        whole.find(|snapshot| members.iter().all(|member| member.is_in_backup(&snapshot.backup)))
+    }
+
+    /// Whether that backup has a snapshot of this volume that is not abandoned.
+    fn is_in_backup(&self, backup: &str) -> bool {
+        self.own.iter().any(|snapshot| snapshot.backup == backup && !self.has_abandoned(snapshot))
     }
 
     /// The names of the volumes that share a task with this one, also by way of a third volume.
@@ -178,19 +196,30 @@ impl<'a> Candidate<'a, '_> {
         names
     }
 
+    /// Checks whether the user may expect data of another origin than the `chosen` snapshot has.
     fn check_origin(&self, chosen: &'a BackupSnapshot) -> RestoreSource<'a> {
-        let recorded = self.record.map(|it| it.volume).filter(|it| it.copy.has_data());
-        let differs = recorded.is_some_and(|it| {
-            it.id.as_str() != chosen.volume || it.activity.lineage != chosen.lineage
-        });
         let origin = chosen.origin();
-        if differs && self.own.iter().any(|it| it.origin() != origin) {
-            RestoreSource::InDoubt
-        } else if differs || self.named.iter().any(|it| it.origin() != origin) {
-            RestoreSource::OneOfSeveralOrigins(chosen)
-        } else {
-            RestoreSource::Snapshot(chosen)
+        if self.records_other_origin(chosen) {
+            // The state expects other data, and there are other snapshots that could be restored.
+            if self.own.iter().any(|snapshot| snapshot.origin() != origin) {
+                return RestoreSource::InDoubt;
+            }
+            return RestoreSource::OneOfSeveralOrigins(chosen);
         }
+        // The name has also belonged to another volume, or to this one before a reset.
+        if self.under_name.iter().any(|snapshot| snapshot.origin() != origin) {
+            return RestoreSource::OneOfSeveralOrigins(chosen);
+        }
+        RestoreSource::Snapshot(chosen)
+    }
+
+    /// Whether the restored state records data of another volume id or lineage than the snapshot has.
+    fn records_other_origin(&self, snapshot: &BackupSnapshot) -> bool {
+        let Some(RecordedVolume { volume, .. }) = self.record else { return false };
+        if !volume.copy.has_data() {
+            return false;
+        }
+        volume.id.as_str() != snapshot.volume || volume.activity.lineage != snapshot.lineage
     }
 }
 
@@ -203,9 +232,11 @@ pub fn catalog_source<'s>(
     restored: &'s BackupSnapshot,
     last_saved: &str,
 ) -> &'s BackupSnapshot {
-    let own = all.iter().find(|it| {
-        it.id == last_saved && it.time > restored.time && it.cluster != restored.cluster
+    // The restored cluster saves its backups later than `restored`, and under another cluster id.
+    let saved_since_restore = all.iter().find(|backup| {
+        backup.id == last_saved && backup.time > restored.time && backup.cluster != restored.cluster
     });
-    let others = all.iter().filter(|it| own.is_none_or(|own| own.cluster != it.cluster));
-    others.max_by_key(|it| it.time).unwrap_or(restored)
+    let new_cluster_id = saved_since_restore.map(|backup| &backup.cluster);
+    let of_other_clusters = all.iter().filter(|backup| Some(&backup.cluster) != new_cluster_id);
+    of_other_clusters.max_by_key(|backup| backup.time).unwrap_or(restored)
 }

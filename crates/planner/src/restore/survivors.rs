@@ -57,6 +57,7 @@ impl<'a> SurvivorSearch<'a> {
         if let Some(other) = holders.first().copied() {
             return Some(Survivor::Copy(other));
         }
+        // No connected node has the volume itself, but one still has its standby copy.
         if is_standby_usable
             && let Some(standby) = volume.activity.standby_unless_older()
             && let Some(node) = connected().find(|it| it.id == standby.node)
@@ -64,6 +65,7 @@ impl<'a> SurvivorSearch<'a> {
         {
             return Some(Survivor::Standby(node));
         }
+        // What remains is the volume's own node, if it runs but hasn't connected.
         if !self.is_answering {
             return None;
         }
@@ -80,6 +82,7 @@ pub fn unreported_address<'n>(
 ) -> Option<(&'n Node, SocketAddr)> {
     let node = nodes.iter().find(|it| volume.node == Some(it.id) && !it.has_reported())?;
     let address = node.peer_addr()?;
+    // A connected node has that address now, so an answer there would not come from the volume's node.
     let is_reused = nodes.iter().any(|it| it.has_reported() && it.peer_addr() == Some(address));
     (!is_reused).then_some((node, address))
 }

@@ -25,17 +25,23 @@ pub fn constraints_to_waive(
     let mut guards = Vec::new();
     for spec in specs {
         let texts = &spec.task.placement.constraints;
+        // These constraints may keep the service with data that no backup has.
         if !is_drill && !unsaved_data(spec, volumes).is_empty() {
             guards.extend(texts.iter().filter_map(parse));
         }
-        let suitable: Vec<&Node> = nodes.iter().filter(|it| met(texts, it)).collect();
-        // A service that had no node before stays without one. A drill knows no former nodes.
-        if (is_drill || !suitable.is_empty()) && !suitable.into_iter().any(Node::has_reported) {
-            let broken = texts.iter().filter(|it| !met(slice::from_ref(*it), here));
-            unmet.extend(broken.filter_map(parse));
+        let suitable: Vec<&Node> = nodes.iter().filter(|node| met(texts, node)).collect();
+        // A node that has connected since the restore can run the service.
+        if suitable.iter().any(|node| node.has_reported()) {
+            continue;
         }
+        // A service that had no node before stays without one. A drill knows no former nodes.
+        if suitable.is_empty() && !is_drill {
+            continue;
+        }
+        let unmet_here = texts.iter().filter(|text| !met(slice::from_ref(*text), here));
+        unmet.extend(unmet_here.filter_map(parse));
     }
-    unmet.retain(|it| may_waive(it, &guards));
+    unmet.retain(|constraint| may_waive(constraint, &guards));
     unmet
 }
 
@@ -48,7 +54,8 @@ pub fn unsaved_data(spec: &ServiceSpec, volumes: &[RecordedVolume<'_>]) -> Vec<S
     folders.chain(per_node.map(|it| format!("volume {}", it.volume.name()))).collect()
 }
 
-/// `guards` are the constraints of services with unsaved data. A waiver would start them empty.
+/// Whether the restored manager may ignore a constraint. `guards` are the constraints of services with
+/// unsaved data, which a waiver would start empty.
 fn may_waive(constraint: &Constraint, guards: &[Constraint]) -> bool {
     match constraint.key {
         Key::PlatformOs | Key::PlatformArch | Key::Unknown(_) => false,

@@ -53,15 +53,25 @@ impl Goal {
         if spec.rebalance > 0 {
             return Some(Self::Even);
         }
-        let arrivals = view.nodes().filter_map(|node| Some((node.id, arrival(node)?)));
-        let mut recent: BTreeMap<_, _> =
-            arrivals.filter(|(_, at)| now.since(*at) < ARRIVAL_WINDOW).collect();
-        // The scheduler has already spread the services that came after a node.
-        let oldest = view.services().map(|service| service.meta.created_at).min()?;
-        recent.retain(|_, at| oldest < *at);
-        (!spec.no_rebalance_on_return && !recent.is_empty()).then_some(Self::Refill(recent))
+        if spec.no_rebalance_on_return {
+            return None;
+        }
+        let first_service_at = view.services().map(|service| service.meta.created_at).min()?;
+        let mut arrivals = BTreeMap::new();
+        for node in view.nodes() {
+            let Some(arrived_at) = arrival(node) else { continue };
+            // The scheduler has already spread the services that came after a node.
+            if arrived_at <= first_service_at {
+                continue;
+            }
+            if now.since(arrived_at) < ARRIVAL_WINDOW {
+                arrivals.insert(node.id, arrived_at);
+            }
+        }
+        (!arrivals.is_empty()).then_some(Self::Refill(arrivals))
     }
 
+    /// When the last of the nodes to refill arrived; `None` if the goal is not to refill.
     fn last_arrival(&self) -> Option<ClusterTime> {
         match self {
             Self::Even => None,
@@ -74,6 +84,7 @@ impl Goal {
         match self {
             Self::Even => true,
             Self::Refill(arrivals) => {
+                // With a difference of one task, a move would only swap the counts.
                 arrivals.contains_key(&to) && placed.on(from) > placed.on(to) + 1
             }
         }
@@ -138,8 +149,11 @@ pub(crate) struct Balance<'v> {
     now: Option<ClusterTime>,
     /// Services with tasks that may move.
     services: BTreeMap<ServiceId, Placed<'v>>,
+    /// Number of tasks of all services on each node.
     totals: BTreeMap<NodeId, u64>,
+    /// Number of moves in progress.
     moving: usize,
+    /// When the next task has run for long enough to move.
     steady_at: Option<ClusterTime>,
 }
 
@@ -173,25 +187,30 @@ impl<'v> Balance<'v> {
         balance
     }
 
-    /// Counts the tasks of a service. Returns `None` if none of them may move.
+    /// Adds the tasks of a service to the totals and to the moves in progress. Returns where they are;
+    /// `None` if none of them may move.
     fn count(&mut self, service: &'v Service) -> Option<Placed<'v>> {
         let tasks: Vec<&'v Task> =
             self.view.tasks_of_service(&service.id).map(|task| &**task).collect();
         let mut counts: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut movable: BTreeMap<NodeId, Vec<&'v Task>> = BTreeMap::new();
         let service_may_move = may_move_tasks(service, &tasks);
-        let moving_before = self.moving;
+        let mut is_moving = false;
         // All tasks of a global service have slot 0, so each of them is taken alone.
         for slot in tasks.chunk_by(|a, b| !a.template.global && a.slot == b.slot) {
             let is_live = |task: &&&Task| task.wanted() && !task.status.state.is_terminal();
-            let mut live = slot.iter().rev().filter(is_live);
-            let Some(&task) = live.next() else { continue };
+            let mut newest_first = slot.iter().rev().filter(is_live);
+            let Some(&task) = newest_first.next() else { continue };
+            let predecessor = newest_first.next();
             let Some(node) = task.node else { continue };
             *counts.entry(node).or_default() += 1;
             *self.totals.entry(node).or_default() += 1;
             // The predecessor still runs, so a move or an update of this slot is in progress.
-            if live.next().is_some() {
-                self.moving += usize::from(task.is_move);
+            if predecessor.is_some() {
+                if task.is_move {
+                    self.moving += 1;
+                    is_moving = true;
+                }
                 continue;
             }
             // A newer task that has ended found no room on the other node.
@@ -203,7 +222,7 @@ impl<'v> Balance<'v> {
             }
         }
         // The tasks of a service move one by one.
-        if movable.is_empty() || self.moving > moving_before {
+        if movable.is_empty() || is_moving {
             return None;
         }
         let template = Template::of(service.id, service.meta.spec_version, &service.spec);
@@ -234,15 +253,19 @@ impl<'v> Balance<'v> {
 
     /// Whether the task has run for long enough. Otherwise remembers when that will be so.
     fn is_steady(&mut self, task: &Task) -> bool {
+        // A forecast doesn't wait.
         let Some(now) = self.now else { return true };
-        let mut at = task.ran_at.after(MIN_UPTIME);
+        let mut movable_at = task.ran_at.after(MIN_UPTIME);
+        // The node that arrived last must have stayed for a while too.
         if let Some(arrival) = self.goal.last_arrival() {
-            at = at.max(arrival.after(ARRIVAL_DELAY));
+            movable_at = movable_at.max(arrival.after(ARRIVAL_DELAY));
         }
-        if at <= now {
+        if movable_at <= now {
             return true;
         }
-        self.steady_at = Some(self.steady_at.map_or(at, |other| other.min(at)));
+        if self.steady_at.is_none_or(|earliest| movable_at < earliest) {
+            self.steady_at = Some(movable_at);
+        }
         false
     }
 
@@ -262,11 +285,11 @@ impl<'v> Balance<'v> {
             self.view.nodes().filter(|node| node.takes_tasks()).collect();
         let found = self.services.values().filter_map(|placed| self.next_of(placed, &open));
         // Spreading a service comes before the totals. Then the largest difference wins.
-        let gain = |next: &Move<'_>| {
+        found.max_by_key(|next| {
+            let spreads_service = next.evens != Evens::Nodes;
             let [source, target] = next.tasks;
-            (next.evens != Evens::Nodes, source.saturating_sub(target), Reverse(next.task))
-        };
-        found.max_by_key(gain)
+            (spreads_service, source.saturating_sub(target), Reverse(next.task))
+        })
     }
 
     /// The best move of a service to one of the `open` nodes.
@@ -288,13 +311,22 @@ impl<'v> Balance<'v> {
         let requirements = Requirements::of(&placed.template, self.view);
         let fits =
             |node: &Node| first_refusal(&requirements, node, self.node_set.info(node.id)).is_none();
-        sources.into_iter().find_map(|from| {
-            let task = placed.movable.get(&from.id)?.last()?.id;
-            targets.iter().filter(|to| self.goal.allows(placed, from.id, to.id)).find_map(|to| {
-                let (evens, tasks) = self.gain(placed, &spread, [from, to])?;
-                fits(to).then_some(Move { task, from: from.id, to: to.id, evens, tasks })
-            })
-        })
+        // The fullest source and the emptiest target come first.
+        for from in sources {
+            let Some(task) = placed.movable.get(&from.id).and_then(|tasks| tasks.last()) else {
+                continue;
+            };
+            for &to in &targets {
+                if !self.goal.allows(placed, from.id, to.id) {
+                    continue;
+                }
+                let Some((evens, tasks)) = self.gain(placed, &spread, [from, to]) else { continue };
+                if fits(to) {
+                    return Some(Move { task: task.id, from: from.id, to: to.id, evens, tasks });
+                }
+            }
+        }
+        None
     }
 
     /// What a move between two nodes makes more even; `None` if the cluster becomes less even. The
@@ -311,11 +343,17 @@ impl<'v> Balance<'v> {
         let labels = (0..spread.levels.len()).filter_map(|depth| spread.compare(depth, nodes));
         let of_service = (Evens::Service, nodes.map(|node| placed.on(node.id)));
         let total = (Evens::Nodes, nodes.map(|node| self.total(node.id)));
-        let mut steps = labels.chain([of_service, total]);
-        // If the source has just one task more than the target, a move would only swap their counts.
-        let (evens, [source, target]) =
-            steps.find(|(_, [source, target])| *source != target + 1)?;
-        (source > target + 1).then_some((evens, [source, target]))
+        for (evens, [source, target]) in labels.chain([of_service, total]) {
+            if source > target + 1 {
+                return Some((evens, [source, target]));
+            }
+            // The move would make these counts less even.
+            if source <= target {
+                return None;
+            }
+            // The source has just one task more, so the move would only swap these counts.
+        }
+        None
     }
 
     fn total(&self, node: NodeId) -> u64 {
@@ -366,6 +404,7 @@ struct Spread<'v> {
 }
 
 impl<'v> Spread<'v> {
+    /// Adds each node's tasks of the service to all branches that contain the node.
     fn of(view: &'v Snapshot, placed: &Placed<'v>) -> Self {
         let levels = Level::of(&placed.service.spec.task.placement);
         let mut spread = Self { levels, counts: BTreeMap::new() };
@@ -408,9 +447,9 @@ impl<'v> Spread<'v> {
 
 /// True if a task with the present spec failed, and its new node may be the reason.
 fn failed_after_move(service: &Service, task: &Task) -> bool {
-    let is_present = task.spec_version() == service.meta.spec_version;
+    let has_current_spec = task.spec_version() == service.meta.spec_version;
     let ran = task.run_time(task.status.applied_at);
-    is_present && task.is_move && task.ended_by_itself() && ran < MOVE_MONITOR
+    has_current_spec && task.is_move && task.ended_by_itself() && ran < MOVE_MONITOR
 }
 
 /// Whether the state of a service allows moves. `tasks` are all of its tasks.

@@ -101,13 +101,15 @@ impl<'a> Branch<'a> {
         &mut self,
         offer: &mut impl FnMut(Candidate<'a>) -> Option<Candidate<'a>>,
     ) -> bool {
+        // Only a leaf has nodes.
         while let Some(Reverse(best)) = self.nodes.pop() {
-            if let Some(now) = offer(best) {
-                self.nodes.push(Reverse(now));
+            if let Some(reranked) = offer(best) {
+                self.nodes.push(Reverse(reranked));
                 self.tasks += 1;
                 return true;
             }
         }
+        // Above the leaves, the branch with the fewest tasks comes first. A full one is not put back.
         while let Some(Reverse((_, value))) = self.order.pop() {
             let Some(branch) = self.branches.get_mut(value) else { continue };
             if branch.place(offer) {

@@ -53,32 +53,38 @@ pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdic
     if let Some(service) = task.service() {
         view.tasks_of_service(&service).for_each(|task| failures.note(task));
     }
-    let avoided = failures.many(task.service(), task.spec_version(), now);
+    let avoided = failures.avoided_nodes(task.service(), task.spec_version(), now);
     let volumes = TaskVolumes::of(view, &task.template, task.slot, &NewBindings::new());
     let requirements = Requirements::of(&task.template, view).with_volumes(&volumes);
-    let preset = if task.template.global { task.node } else { None };
+    let fixed_node = if task.template.global { task.node } else { None };
     let breach = isolation::breach(view, &task.template.service_annotations, task.spec());
-    let concerned = view.nodes().filter(|node| preset.is_none_or(|preset| preset == node.id));
-    concerned
-        .map(|node| {
-            if let Some(breach) = &breach {
-                let verdict = Verdict::Refused(Filter::Ready);
-                return NodeVerdict { node: node.id, verdict, detail: breach.to_string() };
-            }
-            let info = node_set.info(node.id);
-            let refusal = first_refusal(&requirements, node, info);
-            let detail = match refusal {
-                Some(filter) => lacks(view, filter, &requirements, node, info),
-                None => rank(&requirements, info, avoided.on(node.id)),
-            };
-            let verdict = if task.may_run() && task.node == Some(node.id) {
-                Verdict::Assigned
-            } else {
-                refusal.map_or(Verdict::Fits, Verdict::Refused)
-            };
-            NodeVerdict { node: node.id, verdict, detail }
-        })
-        .collect()
+
+    let mut verdicts = Vec::new();
+    for node in view.nodes() {
+        // A task of a global service can run only on its own node.
+        if fixed_node.is_some_and(|id| id != node.id) {
+            continue;
+        }
+        // A breach of isolation excludes every node. It has no filter of its own.
+        if let Some(breach) = &breach {
+            let verdict = Verdict::Refused(Filter::Ready);
+            verdicts.push(NodeVerdict { node: node.id, verdict, detail: breach.to_string() });
+            continue;
+        }
+        let info = node_set.info(node.id);
+        let refusal = first_refusal(&requirements, node, info);
+        let detail = match refusal {
+            Some(filter) => refusal_detail(view, filter, &requirements, node, info),
+            None => rank(&requirements, info, avoided.failures_on(node.id)),
+        };
+        let verdict = if task.may_run() && task.node == Some(node.id) {
+            Verdict::Assigned
+        } else {
+            refusal.map_or(Verdict::Fits, Verdict::Refused)
+        };
+        verdicts.push(NodeVerdict { node: node.id, verdict, detail });
+    }
+    verdicts
 }
 
 /// Explains the rank of a suitable node.
@@ -91,8 +97,8 @@ fn rank(task: &Requirements<'_>, info: &NodeInfo, failures: u32) -> String {
     text
 }
 
-/// The missing resource, and its amount.
-fn lacks(
+/// Tells the user why the filter excludes the node.
+fn refusal_detail(
     view: &Snapshot,
     filter: Filter,
     task: &Requirements<'_>,
@@ -108,10 +114,10 @@ fn lacks(
         Filter::Ready => format!("availability is {}", node.spec.availability.as_str()),
         Filter::Resources => {
             let spec = &task.template.spec;
-            let mut texts = lacking(&spec.resources.reservations, node, info);
-            texts.extend(
-                generic::share(spec, &node.description, info).err().map(|it| it.to_string()),
-            );
+            let mut texts = unmet_reservations(&spec.resources.reservations, node, info);
+            if let Err(unavailable) = generic::share(spec, &node.description, info) {
+                texts.push(unavailable.to_string());
+            }
             texts.join("; ")
         }
         Filter::Plugin => {
@@ -152,14 +158,16 @@ fn lacks(
     }
 }
 
-/// The task that uses a port of the node, or else a process of the host.
+/// Says who uses a port of the node. Without such a task, it is a process of the host.
 fn use_of(view: &Snapshot, node: &Node, port: Port) -> String {
-    let has = |task: &&Arc<Task>| {
-        let own = host_ports(&task.template.endpoint.ports);
-        let mut ports = own.chain(host_ports(&task.status.ports));
-        task.may_run() && ports.any(|it| it == port)
+    let holds_port = |task: &&Arc<Task>| {
+        let requested = host_ports(&task.template.endpoint.ports);
+        let chosen_by_node = host_ports(&task.status.ports);
+        task.may_run() && requested.chain(chosen_by_node).any(|held| held == port)
     };
-    let Some(holder) = view.tasks_on_node(&node.id).find(has) else { return "in use".to_owned() };
+    let Some(holder) = view.tasks_on_node(&node.id).find(holds_port) else {
+        return "in use".to_owned();
+    };
     let name = &holder.template.service_annotations.name;
     let slot = if holder.template.global { String::new() } else { format!(".{}", holder.slot) };
     let stopping = if holder.wanted() { "" } else { ", which is stopping" };
@@ -171,31 +179,34 @@ fn platform_text(platform: &Platform) -> String {
     format!("{}/{}", or_any(&platform.os), or_any(&platform.architecture))
 }
 
-/// Every resource with too little left.
-fn lacking(wanted: &Reservations, node: &Node, info: &NodeInfo) -> Vec<String> {
+/// One phrase for each reserved resource of which the node has too little left.
+fn unmet_reservations(wanted: &Reservations, node: &Node, info: &NodeInfo) -> Vec<String> {
     let has = &node.description;
     let mut texts = Vec::new();
-    let amounts = [
-        ("CPUs", 1_000_000_000, wanted.nano_cpus, has.nano_cpus, info.nano_cpus),
-        ("MiB of memory", 1 << 20, wanted.memory_bytes, has.memory_bytes, info.memory_bytes),
-    ];
-    for (name, unit, wanted, total, used) in amounts {
+    let mut check = |name: &str, unit: i64, needed: i64, total: i64, used: i64| {
         let left = total.saturating_sub(used);
-        if wanted > 0 && wanted > left {
-            let [wanted, left, total] = [wanted, left, total].map(|it| hundredths(it, unit));
-            texts.push(format!("needs {wanted} {name}, {left} of {total} left"));
+        if needed > 0 && needed > left {
+            texts.push(format!(
+                "needs {} {name}, {} of {} left",
+                hundredths(needed, unit),
+                hundredths(left, unit),
+                hundredths(total, unit)
+            ));
         }
-    }
+    };
+    check("CPUs", 1_000_000_000, wanted.nano_cpus, has.nano_cpus, info.nano_cpus);
+    check("MiB of memory", 1 << 20, wanted.memory_bytes, has.memory_bytes, info.memory_bytes);
     for resource in &wanted.generic {
-        if generic::claim(std::slice::from_ref(resource), &has.generic, info).is_none() {
-            let kind = resource.kind();
-            let count = match resource {
-                GenericResource::Discrete { value, .. } => *value,
-                GenericResource::Named { .. } => 1,
-            };
-            let left = generic::left(kind, &has.generic, info).count();
-            texts.push(format!("needs {count} {kind}, {left} left"));
+        if generic::claim(std::slice::from_ref(resource), &has.generic, info).is_some() {
+            continue;
         }
+        let kind = resource.kind();
+        let needed = match resource {
+            GenericResource::Discrete { value, .. } => *value,
+            GenericResource::Named { .. } => 1,
+        };
+        let left = generic::left(kind, &has.generic, info).count();
+        texts.push(format!("needs {needed} {kind}, {left} left"));
     }
     texts
 }
@@ -210,15 +221,18 @@ fn hundredths(amount: i64, unit: i64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Most constraints concern a label, so these get a sentence about the label.
+/// Tells the user why the node does not meet the constraint `text`.
 fn unmet_constraint(text: &str, node: &Node) -> String {
+    // The host name may look right, but it belongs to another node.
     if node.status.hostname_taken && text.to_ascii_lowercase().contains("node.hostname") {
         let hostname = &node.description.hostname;
         return format!("constraint {text} is not met: another node has the host name {hostname}");
     }
-    let wanted = text.split_once("==").map(|(key, value)| (key.trim(), value.trim()));
-    match wanted.and_then(|(key, value)| Some((key.strip_prefix("node.labels.")?, value))) {
-        Some((label, value)) => format!("node has no label {label}={value}"),
-        None => format!("constraint {text} is not met"),
+    // Most constraints ask for a label, so these get a sentence about the label.
+    if let Some((key, value)) = text.split_once("==")
+        && let Some(label) = key.trim().strip_prefix("node.labels.")
+    {
+        return format!("node has no label {label}={}", value.trim());
     }
+    format!("constraint {text} is not met")
 }

@@ -16,11 +16,14 @@ pub(super) const FAULTY_NODE_FAILURES: u32 = 5;
 const MAX_FAILURES: usize = 64;
 
 /// A service with a version of its spec.
-type Of = (ServiceId, u64);
+type ServiceVersion = (ServiceId, u64);
+
+/// The failed tasks on one node with their times, in the order in which they were noted.
+type FailedTasks = VecDeque<(TaskId, ClusterTime)>;
 
 /// Recent failures by service, spec version and node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Failures(BTreeMap<Of, BTreeMap<NodeId, VecDeque<(TaskId, ClusterTime)>>>);
+pub(crate) struct Failures(BTreeMap<ServiceVersion, BTreeMap<NodeId, FailedTasks>>);
 
 impl Failures {
     /// Counts the task if it has failed. Repeated calls for the same task count once. Tasks of
@@ -30,14 +33,16 @@ impl Failures {
         if !task.has_failed() || task.template.global {
             return;
         }
-        let at = task.status.applied_at;
-        let of = (service, task.spec_version());
-        if !self.0.contains_key(&of) {
-            self.forget_before(service, at);
+        let failed_at = task.status.applied_at;
+        let version = (service, task.spec_version());
+        // This version fails for the first time. Clean up, so that updates don't pile up entries.
+        if !self.0.contains_key(&version) {
+            self.forget_old_versions(service, failed_at);
         }
-        let failures = self.0.entry(of).or_default().entry(node).or_default();
-        if !failures.iter().any(|(other, _)| *other == task.id) {
-            failures.push_back((task.id, at));
+        let failures = self.0.entry(version).or_default().entry(node).or_default();
+        let is_counted = failures.iter().any(|(id, _)| *id == task.id);
+        if !is_counted {
+            failures.push_back((task.id, failed_at));
         }
         if failures.len() > MAX_FAILURES {
             failures.pop_front();
@@ -49,33 +54,43 @@ impl Failures {
         self.0.retain(|(service, _), _| stays(service));
     }
 
-    /// Removes other spec versions of a service if none of their failures still counts.
-    fn forget_before(&mut self, service: ServiceId, now: ClusterTime) {
-        self.0.retain(|(of, _), nodes| {
-            let recent =
-                |failures: &VecDeque<_>| failures.iter().any(|(_, at)| is_recent(*at, now));
-            *of != service || nodes.values().any(recent)
+    /// Removes the spec versions of a service that have no recent failure.
+    fn forget_old_versions(&mut self, service: ServiceId, now: ClusterTime) {
+        self.0.retain(|(id, _), nodes| {
+            if *id != service {
+                return true;
+            }
+            nodes.values().flatten().any(|(_, at)| is_recent(*at, now))
         });
     }
 
     /// The nodes to avoid, each with its number of failures. Nodes with few failures are left out.
-    pub(super) fn many(&self, service: Option<ServiceId>, version: u64, now: ClusterTime) -> Many {
+    pub(super) fn avoided_nodes(
+        &self,
+        service: Option<ServiceId>,
+        version: u64,
+        now: ClusterTime,
+    ) -> AvoidedNodes {
+        let mut avoided = BTreeMap::new();
         let nodes = service.and_then(|service| self.0.get(&(service, version)));
-        let count = |failures: &VecDeque<(TaskId, ClusterTime)>| {
-            failures.iter().filter(|(_, at)| is_recent(*at, now)).count()
-        };
-        let counts = nodes.into_iter().flatten().map(|(node, failures)| (*node, count(failures)));
-        let counts = counts.filter_map(|(node, count)| Some((node, u32::try_from(count).ok()?)));
-        Many(counts.filter(|(_, count)| *count >= FAULTY_NODE_FAILURES).collect())
+        for (node, failures) in nodes.into_iter().flatten() {
+            let recent = failures.iter().filter(|(_, at)| is_recent(*at, now)).count();
+            if let Ok(recent) = u32::try_from(recent)
+                && recent >= FAULTY_NODE_FAILURES
+            {
+                avoided.insert(*node, recent);
+            }
+        }
+        AvoidedNodes(avoided)
     }
 }
 
 /// The nodes to avoid.
-pub(super) struct Many(BTreeMap<NodeId, u32>);
+pub(super) struct AvoidedNodes(BTreeMap<NodeId, u32>);
 
-impl Many {
+impl AvoidedNodes {
     /// Number of failures on a node; 0 if there are few.
-    pub(super) fn on(&self, node: NodeId) -> u32 {
+    pub(super) fn failures_on(&self, node: NodeId) -> u32 {
         if self.0.is_empty() { 0 } else { self.0.get(&node).copied().unwrap_or(0) }
     }
 }

@@ -37,7 +37,7 @@ use crate::plan::builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::volumes::failover::awaited_tasks;
 use crate::volumes::placement::{has_folders, may_have_volumes};
 use decision_tree::{Branch, Candidate, Level};
-use failures::Many;
+use failures::AvoidedNodes;
 use in_place::InPlace;
 
 const ASSIGNED: &str = "scheduler assigned task to node";
@@ -68,23 +68,25 @@ pub(crate) fn place(
     context: SchedulerContext<'_>,
     mut waiting: Vec<PendingTask>,
 ) {
-    waiting.retain(|task| {
-        let template = &task.template;
-        let breach = isolation::breach(builder.view, &template.service_annotations, &template.spec);
-        let Some(breach) = breach else { return true };
-        builder.explain(task, &TaskFault::IsolationBreach { breach: breach.to_string() });
-        false
-    });
-    // A failover reserves room on its target node. So the tasks that already belong there are placed
-    // first, then those that fail over, and the others get what is left.
+    refuse_isolation_breaches(builder, &mut waiting);
     let awaited =
         if waiting.is_empty() { BTreeMap::new() } else { awaited_tasks(builder.view, builder.now) };
-    let is_awaited =
-        |task: &PendingTask| task.template.service.is_some_and(|id| awaited.contains_key(&id));
-    let (failing_over, others): (Vec<_>, Vec<_>) =
-        sidecars::bind(builder, waiting).into_iter().partition(is_awaited);
-    let (residents, others): (Vec<_>, Vec<_>) =
-        others.into_iter().partition(|task| volumes::is_resident(builder, &awaited, task));
+
+    // A failover reserves room on its target node. So the tasks that already belong there are placed
+    // first, then those that fail over, and the others get what is left.
+    let mut residents = Vec::new();
+    let mut failing_over = Vec::new();
+    let mut others = Vec::new();
+    for task in sidecars::bind(builder, waiting) {
+        if task.template.service.is_some_and(|id| awaited.contains_key(&id)) {
+            failing_over.push(task);
+        } else if volumes::is_resident(builder, &awaited, &task) {
+            residents.push(task);
+        } else {
+            others.push(task);
+        }
+    }
+
     let mut charges =
         Charges { node_set: context.node_set, made: Vec::new(), corrected: Vec::new() };
     charges.correct_waiting(builder);
@@ -95,29 +97,61 @@ pub(crate) fn place(
     charges.take_back();
 }
 
+/// Removes the tasks that would breach the isolation of stacks, and stores the reason in each.
+fn refuse_isolation_breaches(builder: &mut PlanBuilder<'_>, waiting: &mut Vec<PendingTask>) {
+    waiting.retain(|task| {
+        let template = &task.template;
+        let breach = isolation::breach(builder.view, &template.service_annotations, &template.spec);
+        let Some(breach) = breach else { return true };
+        builder.explain(task, &TaskFault::IsolationBreach { breach: breach.to_string() });
+        false
+    });
+}
+
+/// Places the tasks with a preset node one by one, and then the others in groups of equal tasks.
 fn place_all(
     builder: &mut PlanBuilder<'_>,
     charges: &mut Charges<'_>,
     failures: &Failures,
     waiting: Vec<PendingTask>,
 ) {
+    let (with_node, without_node): (Vec<_>, Vec<_>) =
+        waiting.into_iter().partition(|task| task.node.is_some());
+    for task in with_node {
+        place_group(builder, charges, failures, &[task]);
+    }
+    for group in groups(without_node) {
+        place_group(builder, charges, failures, &group);
+    }
+}
+
+/// Places equal tasks without a node, or a single task with a preset node.
+fn place_group(
+    builder: &mut PlanBuilder<'_>,
+    charges: &mut Charges<'_>,
+    failures: &Failures,
+    group: &[PendingTask],
+) {
     let view = builder.view;
-    let (preset, open): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|it| it.node.is_some());
-    for group in preset.into_iter().map(|waiting| vec![waiting]).chain(groups(open)) {
-        let Some(first) = group.first() else { continue };
-        if first.node.is_none() && is_primary(view, &first.template.service_annotations) {
-            group.iter().for_each(|it| sidecars::place_primary(builder, charges, failures, it));
-            continue;
+    let Some(first) = group.first() else { return };
+    // The tasks have sidecars, which will need room on the same nodes.
+    if first.node.is_none() && is_primary(view, &first.template.service_annotations) {
+        for waiting in group {
+            sidecars::place_primary(builder, charges, failures, waiting);
         }
-        if may_have_volumes(view, &first.template) || has_folders(&first.template) {
-            group.iter().for_each(|waiting| volumes::place(builder, charges, failures, waiting));
-            continue;
+        return;
+    }
+    // Each slot may have its data on another node.
+    if may_have_volumes(view, &first.template) || has_folders(&first.template) {
+        for waiting in group {
+            volumes::place(builder, charges, failures, waiting);
         }
-        let requirements = Requirements::of(&first.template, view);
-        match first.node {
-            Some(_) => confirm(builder, charges, &requirements, first),
-            None => spread(builder, charges, failures, &requirements, &group),
-        }
+        return;
+    }
+    let requirements = Requirements::of(&first.template, view);
+    match first.node {
+        Some(_) => confirm(builder, charges, &requirements, first),
+        None => spread(builder, charges, failures, &requirements, group),
     }
 }
 
@@ -155,15 +189,24 @@ impl Kind {
 /// Tasks placed in this round, in addition to those in the node set.
 struct Charges<'a> {
     node_set: &'a mut NodeSet,
-    made: Vec<(NodeId, Arc<Template>, Vec<GenericResource>)>,
+    /// The tasks that were added to the node set, in order, to be removed later.
+    made: Vec<Charge>,
     /// Corrections of the node set, to be undone later.
     corrected: Vec<(NodeId, Overlap, i64)>,
 }
 
+/// A task that counts on a node for the rest of this round.
+struct Charge {
+    node: NodeId,
+    template: Arc<Template>,
+    generic: Vec<GenericResource>,
+}
+
 impl Charges<'_> {
+    /// Counts a task on a node until [`Self::take_back`].
     fn add(&mut self, node: NodeId, template: &Arc<Template>, generic: Vec<GenericResource>) {
         self.node_set.info_mut(node).add_task(used(template, &generic));
-        self.made.push((node, Arc::clone(template), generic));
+        self.made.push(Charge { node, template: Arc::clone(template), generic });
     }
 
     /// Subtracts resources that the node set counts twice, for tasks that wait for their
@@ -198,26 +241,30 @@ impl Charges<'_> {
         is_assigned
     }
 
+    /// Adds an overlap (`sign` 1) or subtracts it (-1) until [`Self::take_back`].
     fn correct(&mut self, node: NodeId, overlap: Overlap, sign: i64) {
         self.node_set.info_mut(node).correct(overlap, sign);
         self.corrected.push((node, overlap, sign));
     }
 
+    /// Undoes all changes, so that the node set matches the snapshot again.
     fn take_back(mut self) {
         for (node, overlap, sign) in std::mem::take(&mut self.corrected) {
             self.node_set.info_mut(node).correct(overlap, -sign);
         }
-        for (node, template, generic) in self.made {
+        for Charge { node, template, generic } in self.made {
             self.node_set.remove_task(node, used(&template, &generic));
         }
     }
 }
 
+/// The resources of a task that has only just been placed, so its node has chosen no ports yet.
 fn used<'t>(template: &'t Template, generic: &'t [GenericResource]) -> Use<'t> {
     Use { template, generic, bound: &[], wanted: true }
 }
 
-/// Places a task on the node of its predecessors, if they will release enough resources there.
+/// Places a task on the node of its predecessors, if they will release enough resources there. Returns
+/// whether there is such a node, even if the plan is full and leaves the task to the next round.
 fn take_over(
     builder: &mut PlanBuilder<'_>,
     charges: &mut Charges<'_>,
@@ -226,12 +273,14 @@ fn take_over(
     message: &str,
 ) -> bool {
     let info = |node| charges.node_set.info(node).clone();
-    let place = in_place::find(builder, waiting, requirements.volumes, info);
-    let Some(InPlace { node, generic, overlaps: [before, after] }) = place else { return false };
+    let Some(place) = in_place::find(builder, waiting, requirements.volumes, info) else {
+        return false;
+    };
+    let InPlace { node, generic, old_overlap, new_overlap } = place;
     if charges.assign(builder, waiting, node, generic, requirements.volumes, message) {
         // The slot's overlap with the new task replaces the one without it.
-        charges.correct(node.id, before, 1);
-        charges.correct(node.id, after, -1);
+        charges.correct(node.id, old_overlap, 1);
+        charges.correct(node.id, new_overlap, -1);
     }
     true
 }
@@ -256,8 +305,10 @@ fn confirm(
             charges.assign(builder, waiting, node, generic, volumes, CONFIRMED);
             return;
         }
+        // If no filter has refused the node, it lacks user-defined resources.
         refusals.count(refusal.unwrap_or(Filter::Resources));
     }
+    // The task may still fit there once its predecessors have stopped.
     if !take_over(builder, charges, requirements, waiting, CONFIRMED) {
         let fault = sidecars::explain(view, waiting, unplaced(&volumes.rule, refusals));
         builder.explain(waiting, &fault);
@@ -274,40 +325,62 @@ fn spread(
     tasks: &[PendingTask],
 ) {
     let Some(template) = tasks.first().map(|task| &task.template) else { return };
-    let volumes = requirements.volumes;
-    let avoided = failures.many(template.service, template.spec_version, builder.now);
+    let avoided = failures.avoided_nodes(template.service, template.spec_version, builder.now);
     let leaving = leaving(tasks);
     let mut nodes = candidates(builder, charges.node_set, requirements, &avoided, &leaving);
-    let mut tasks = tasks.iter().peekable();
-    while let Some(&waiting) = tasks.peek() {
-        let placed = nodes.place(&mut |best| {
-            let node = best.node;
-            let info = charges.node_set.info(node.id);
-            if !fits(requirements, node, info) {
-                return None;
-            }
-            let given = given(requirements, node, info)?;
-            let mut load = 0;
-            if builder.assign(waiting, node, given.clone(), &volumes.mounts, ASSIGNED) {
-                charges.add(node.id, template, given);
-                load = 1;
-            }
-            let of_service = best.of_service + load;
-            let total = best.total + load;
-            Some(Candidate { of_service, total, ..best })
-        });
-        if !placed {
+    let mut placed = 0;
+    for waiting in tasks {
+        let has_node =
+            nodes.place(&mut |best| offer(builder, charges, requirements, template, waiting, best));
+        // The tasks are equal, so no node has room for the later ones either.
+        if !has_node {
             break;
         }
-        tasks.next();
+        placed += 1;
     }
-    let left: Vec<&PendingTask> = tasks
-        .filter(|waiting| !take_over(builder, charges, requirements, waiting, ASSIGNED))
-        .collect();
-    if !left.is_empty() {
-        let fault = unplaced(&volumes.rule, refusals(builder, charges.node_set, requirements));
-        left.into_iter().for_each(|waiting| builder.explain(waiting, &fault));
+
+    let mut without_node = Vec::new();
+    for waiting in &tasks[placed..] {
+        if !take_over(builder, charges, requirements, waiting, ASSIGNED) {
+            without_node.push(waiting);
+        }
     }
+    if without_node.is_empty() {
+        return;
+    }
+    let refused = refusals(builder, charges.node_set, requirements);
+    let fault = unplaced(&requirements.volumes.rule, refused);
+    for waiting in without_node {
+        builder.explain(waiting, &fault);
+    }
+}
+
+/// Assigns a task to the candidate, and counts it there with its group's `template`. Returns the
+/// candidate's new rank; `None` if its node is full.
+fn offer<'n>(
+    builder: &mut PlanBuilder<'_>,
+    charges: &mut Charges<'_>,
+    requirements: &Requirements<'_>,
+    template: &Arc<Template>,
+    waiting: &PendingTask,
+    candidate: Candidate<'n>,
+) -> Option<Candidate<'n>> {
+    let node = candidate.node;
+    let info = charges.node_set.info(node.id);
+    if !fits(requirements, node, info) {
+        return None;
+    }
+    let generic = given(requirements, node, info)?;
+    // The plan is full. The task waits for the next round, so the node's rank stays.
+    if !builder.assign(waiting, node, generic.clone(), &requirements.volumes.mounts, ASSIGNED) {
+        return Some(candidate);
+    }
+    charges.add(node.id, template, generic);
+    Some(Candidate {
+        of_service: candidate.of_service + 1,
+        total: candidate.total + 1,
+        ..candidate
+    })
 }
 
 /// Number of predecessors that will end on each node. They keep their resources and ports until
@@ -320,31 +393,33 @@ fn leaving(tasks: &[PendingTask]) -> BTreeMap<NodeId, u64> {
     leaving
 }
 
-/// The suitable nodes, in a tree with the tasks of the service on all nodes. Visits every node
-/// once.
+/// Builds the decision tree of the suitable nodes. Visits every node once.
 fn candidates<'a>(
     builder: &mut PlanBuilder<'a>,
     node_set: &NodeSet,
     requirements: &Requirements<'_>,
-    avoided: &Many,
+    avoided: &AvoidedNodes,
     leaving: &BTreeMap<NodeId, u64>,
 ) -> Branch<'a> {
     let levels = Level::of(&requirements.template.spec.placement);
     let mut root = Branch::default();
     for (node, info) in with_info(builder, node_set) {
-        let leaving = leaving.get(&node.id).copied().unwrap_or(0);
-        let stay = |count: u64| count.saturating_sub(leaving);
-        let of_service = stay(info.of_service(requirements.template.service));
+        let predecessors = leaving.get(&node.id).copied().unwrap_or(0);
+        let of_service =
+            info.of_service(requirements.template.service).saturating_sub(predecessors);
+        // The service's tasks count in their branch even if their node takes no more.
         let leaf = root.enter(&levels, node, of_service);
         if first_refusal(requirements, node, info).is_none() {
-            let failures = avoided.on(node.id);
-            leaf.push(Candidate { failures, of_service, total: stay(info.wanted), node });
+            let failures = avoided.failures_on(node.id);
+            let total = info.wanted.saturating_sub(predecessors);
+            leaf.push(Candidate { failures, of_service, total, node });
         }
     }
     root.close();
     root
 }
 
+/// Counts for each filter the nodes that it is the first to exclude.
 fn refusals(
     builder: &mut PlanBuilder<'_>,
     node_set: &NodeSet,
@@ -370,6 +445,7 @@ fn with_info<'a, 'l>(
     let examined = &mut builder.examined;
     view.nodes().map(move |node| {
         *examined += 1;
+        // Skip the entries of removed nodes.
         while infos.next_if(|(id, _)| **id < node.id).is_some() {}
         let info = infos.next_if(|(id, _)| **id == node.id);
         (node, info.map_or(&UNUSED, |(_, info)| info))

@@ -44,6 +44,7 @@ pub(super) fn bind(builder: &mut PlanBuilder<'_>, waiting: Vec<PendingTask>) -> 
 /// Restarts a primary whose sidecars have their data on another node, as after `swarm volume move`.
 fn follow_volumes(builder: &mut PlanBuilder<'_>, primary: &Task) {
     let view = builder.view;
+    // The primary may be a sidecar itself. The task at the start of the chain decides the node.
     let mut root = primary;
     for _ in 0..MAX_CHAIN {
         let Some(next) = root.primary.and_then(|id| view.task(&id)) else { break };
@@ -78,19 +79,24 @@ pub(super) fn place_primary(
     waiting: &PendingTask,
 ) {
     let view = builder.view;
-    let before = charges.made.len();
+    let earlier_charges = charges.made.len();
     volumes::place(builder, charges, failures, waiting);
     // If the task got a node, it is the next entry.
-    let Some(node) = charges.made.get(before).map(|(node, ..)| *node) else { return };
+    let Some(node) = charges.made.get(earlier_charges).map(|charge| charge.node) else { return };
     let Some(service) = waiting.template.service.and_then(|id| view.service(&id)) else { return };
     for sidecar in sidecars::family(view, service).into_iter().filter(|it| it.id != service.id) {
-        let mut present = view.tasks_in_slot(&sidecar.id, waiting.slot);
-        if !present.any(|task| task.may_run() && task.node == Some(node)) {
+        // A task of the sidecar that is still on this node already holds the reservations.
+        let is_counted = view
+            .tasks_in_slot(&sidecar.id, waiting.slot)
+            .any(|task| task.may_run() && task.node == Some(node));
+        if !is_counted {
             let template = Template::of(sidecar.id, sidecar.meta.spec_version, &sidecar.spec);
             charges.add(node, &Arc::new(template), Vec::new());
         }
         for mount in Mounter::of_service(sidecar).in_slot(view, waiting.slot) {
-            if view.volume_by_name(&mount.name).is_none_or(|volume| volume.node.is_none()) {
+            let volume_node = view.volume_by_name(&mount.name).and_then(|volume| volume.node);
+            // The volume is new, so it will be created on this node.
+            if volume_node.is_none() {
                 builder.bindings.entry(mount.name).or_insert(node);
             }
         }
@@ -119,33 +125,50 @@ pub(super) fn explain(view: &Snapshot, waiting: &PendingTask, refusal: TaskFault
 /// The primary has no such task now.
 fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Task, TaskFault> {
     let name = waiting.template.spec.primary().unwrap_or_default();
-    let primary = view.service_by_name(name);
-    let primary = primary.ok_or_else(|| TaskFault::PrimaryMissing { service: name.to_owned() })?;
-    let tasks: Vec<_> = match (waiting.node, waiting.job_iteration) {
+    let Some(primary) = view.service_by_name(name) else {
+        return Err(TaskFault::PrimaryMissing { service: name.to_owned() });
+    };
+    let joinable: Vec<_> = match (waiting.node, waiting.job_iteration) {
+        // A global service or job joins the task on its own node.
         (Some(node), _) => view.tasks_of_service_on_node(&primary.id, &node).collect(),
+        // A replicated job joins any task.
         (None, Some(_)) => view.tasks_of_service(&primary.id).collect(),
+        // A replica joins the task in the same slot.
         (None, None) => view.tasks_in_slot(&primary.id, waiting.slot).collect(),
     };
-    let mut live = tasks.into_iter().filter(|task| is_live(task));
+    let mut live = joinable.into_iter().filter(|task| is_live(task));
+    // The spec names the task to join.
     if let Some(target) = waiting.template.spec.container().and_then(|it| it.target_task) {
-        let task = live.find(|task| task.id == target).map(AsRef::as_ref);
-        return task
-            .ok_or_else(|| TaskFault::TargetNotRunning { task: target, service: name.to_owned() });
+        let Some(task) = live.find(|task| task.id == target) else {
+            return Err(TaskFault::TargetNotRunning { task: target, service: name.to_owned() });
+        };
+        return Ok(task.as_ref());
     }
     // During an update of the primary, the task that serves comes before its successor. A job takes an
     // updated one, which stays.
     let best = live.max_by_key(|task| {
         (!view.is_lost(task), task.slot == waiting.slot, task.desired, task.is_up_to_date(primary))
     });
-    let on_node = waiting.node.is_some();
-    let slot = (!on_node && waiting.job_iteration.is_none()).then_some(waiting.slot);
-    let awaits =
-        |condition| TaskFault::AwaitsPrimary { service: name.to_owned(), condition, slot, on_node };
-    let task = best.ok_or_else(|| awaits(DependencyCondition::Started))?;
+    let Some(task) = best else {
+        return Err(awaits_primary(waiting, name, DependencyCondition::Started));
+    };
     let sidecar = waiting.template.service.and_then(|id| view.service(&id));
+    // The sidecar waits for a healthy primary, and this task isn't healthy yet.
     if !is_healthy_for_sidecars(task) && sidecar.is_some_and(|it| sidecars::needs_health(it, name))
     {
-        return Err(awaits(DependencyCondition::Healthy));
+        return Err(awaits_primary(waiting, name, DependencyCondition::Healthy));
     }
     Ok(task.as_ref())
+}
+
+/// The fault of a sidecar's task that waits for its primary. It names a slot if only that one will do.
+fn awaits_primary(
+    waiting: &PendingTask,
+    primary: &str,
+    condition: DependencyCondition,
+) -> TaskFault {
+    let on_node = waiting.node.is_some();
+    let is_replica = !on_node && waiting.job_iteration.is_none();
+    let slot = is_replica.then_some(waiting.slot);
+    TaskFault::AwaitsPrimary { service: primary.to_owned(), condition, slot, on_node }
 }

@@ -52,12 +52,14 @@ pub(super) fn reserve(
 ) {
     let view = builder.view;
     let retry_at = builder.now.after(RESERVATION_RETRY);
-    for (service, (node, count)) in awaited {
-        let Some((service, node)) = view.service(service).zip(view.node(node)) else { continue };
+    for (service_id, (node_id, missing_tasks)) in awaited {
+        let Some(service) = view.service(service_id) else { continue };
+        let Some(node) = view.node(node_id) else { continue };
         let template = Arc::new(Template::of(service.id, service.meta.spec_version, &service.spec));
         let requirements = Requirements::of(&template, view);
-        for _ in 0..*count {
+        for _ in 0..*missing_tasks {
             let info = charges.node_set.info(node.id);
+            // The node is full or unsuitable, so there is nothing more to reserve.
             if first_refusal(&requirements, node, info).is_some() {
                 break;
             }
@@ -65,6 +67,7 @@ pub(super) fn reserve(
             charges.add(node.id, &template, generic);
         }
     }
+    // The others may find no room now, and no event says when the reservations end.
     if !awaited.is_empty() {
         for service in others.iter().filter_map(|task| task.template.service) {
             builder.wake(service, retry_at);
@@ -72,6 +75,7 @@ pub(super) fn reserve(
     }
 }
 
+/// Places a task on a node that its volumes allow. If some have no record yet, only creates those.
 pub(super) fn place(
     builder: &mut PlanBuilder<'_>,
     charges: &mut Charges<'_>,
@@ -91,11 +95,12 @@ pub(super) fn place(
     if waiting.node.is_some() {
         return confirm(builder, charges, &requirements, waiting);
     }
-    let is_placed = matches!(volumes.rule, VolumeRule::Any | VolumeRule::Among { .. })
-        && place_with_data(builder, charges, failures, &requirements, waiting);
-    if !is_placed {
-        spread(builder, charges, failures, &requirements, std::slice::from_ref(waiting));
+    // The volumes leave a choice of nodes, so those with the task's `per-node` data come first.
+    let has_choice = matches!(volumes.rule, VolumeRule::Any | VolumeRule::Among { .. });
+    if has_choice && place_with_data(builder, charges, failures, &requirements, waiting) {
+        return;
     }
+    spread(builder, charges, failures, &requirements, std::slice::from_ref(waiting));
 }
 
 /// Limits a member without data to the suitable nodes that have no other member; `None` without such a node.
@@ -126,11 +131,13 @@ fn apart_from_members(
     (!nodes.is_empty()).then_some(VolumeRule::Among { volume, nodes })
 }
 
+/// Creates a record for each volume of the task that has none.
 fn create_volumes(builder: &mut PlanBuilder<'_>, waiting: &PendingTask, volumes: &TaskVolumes) {
     let view = builder.view;
     let template = &waiting.template;
     let Some(mounter) = Mounter::of_template(template) else { return };
     for mount in volumes.untracked(view) {
+        // This plan already creates the volume for another task.
         if !builder.new_volumes.insert(mount.name.clone()) {
             continue;
         }
@@ -143,7 +150,9 @@ fn create_volumes(builder: &mut PlanBuilder<'_>, waiting: &PendingTask, volumes:
             what: Expected::SpecVersion(service.meta.spec_version),
         });
         let changes = vec![Change::CreateVolume(Box::new(volume))];
-        if builder.decide(Reason::VolumeMounted, about, Vec::from_iter(expect), changes).is_none() {
+        let group = builder.decide(Reason::VolumeMounted, about, Vec::from_iter(expect), changes);
+        // The plan is full.
+        if group.is_none() {
             return builder.postpone(waiting);
         }
     }
@@ -161,17 +170,20 @@ fn place_with_data(
     let view = builder.view;
     let template = &waiting.template;
     let volumes = requirements.volumes;
-    let avoided = failures.many(template.service, template.spec_version, builder.now);
-    let last = volumes.last_node(view, template, waiting.slot).and_then(|id| view.node(&id));
-    let is_vacant = |node: &&Node| {
-        volumes.mounts.iter().all(|mount| node.volume(&mount.name).is_some())
-            && charges.node_set.info(node.id).of_service(template.service) == 0
-    };
-    let holders = volumes.mounts.first().into_iter().flat_map(|it| view.nodes_reporting(&it.name));
-    let vacant: Vec<&Node> = holders.filter(is_vacant).collect();
-    for node in last.map(AsRef::as_ref).into_iter().chain(vacant) {
+    let avoided = failures.avoided_nodes(template.service, template.spec_version, builder.now);
+    let last_node = volumes.last_node(view, template, waiting.slot).and_then(|id| view.node(&id));
+    let mut vacant: Vec<&Node> = Vec::new();
+    if let Some(first_mount) = volumes.mounts.first() {
+        for node in view.nodes_reporting(&first_mount.name) {
+            let has_volumes = volumes.mounts.iter().all(|mount| node.volume(&mount.name).is_some());
+            if has_volumes && charges.node_set.info(node.id).of_service(template.service) == 0 {
+                vacant.push(node);
+            }
+        }
+    }
+    for node in last_node.map(AsRef::as_ref).into_iter().chain(vacant) {
         // The service has failed there several times.
-        if avoided.on(node.id) > 0 {
+        if avoided.failures_on(node.id) > 0 {
             continue;
         }
         let info = charges.node_set.info(node.id);

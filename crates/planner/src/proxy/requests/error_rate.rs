@@ -42,20 +42,32 @@ pub(crate) fn judge(limit: ErrorLimit, before: Tally, after: Tally) -> Finding {
     if after.error_rate() <= limit.rate() {
         return Finding::WithinLimit;
     }
-    let lowest = wilson_bound(after, -Z_AFTER);
-    let earlier = before.error_rate();
-    let highest_before = match before.errors {
-        // Without an error, nothing suggests that the earlier release broke the limit.
-        0 => wilson_bound(before, Z_BEFORE).min(limit.rate()),
-        _ => wilson_bound(before, Z_BEFORE).max(earlier + MIN_CHANGE * earlier.min(1.0 - earlier)),
-    };
-    if after.errors < MIN_ERRORS || lowest <= highest_before {
-        Finding::NotClearlyWorse
-    } else if lowest <= limit.rate() {
-        Finding::Worse
-    } else {
-        Finding::FarWorse
+    if after.errors < MIN_ERRORS {
+        return Finding::NotClearlyWorse;
     }
+    let lowest_after = wilson_bound(after, -Z_AFTER);
+    // The intervals overlap, so the difference may be chance.
+    if lowest_after <= highest_unchanged_rate(limit, before) {
+        return Finding::NotClearlyWorse;
+    }
+    // The true rate may still be within the limit.
+    if lowest_after <= limit.rate() {
+        return Finding::Worse;
+    }
+    Finding::FarWorse
+}
+
+/// The highest error rate that is no worse than that of the requests `before` a release.
+fn highest_unchanged_rate(limit: ErrorLimit, before: Tally) -> f64 {
+    let upper_bound = wilson_bound(before, Z_BEFORE);
+    // Without an error, nothing suggests that the earlier release broke the limit.
+    if before.errors == 0 {
+        return upper_bound.min(limit.rate());
+    }
+    let error_rate = before.error_rate();
+    let success_rate = 1.0 - error_rate;
+    let tolerated_drift = MIN_CHANGE * error_rate.min(success_rate);
+    upper_bound.max(error_rate + tolerated_drift)
 }
 
 /// Number of requests that a baseline should have: at the limit, 20 of them fail. More would reach further

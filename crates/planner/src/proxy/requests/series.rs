@@ -49,19 +49,21 @@ impl RequestSeries {
     pub fn record(&mut self, route: (ServiceId, String), counts: &RequestCounts, now: ClusterTime) {
         let series = self.routes.entry(route).or_default();
         series.total.merge(counts);
-        match series.samples.front_mut().filter(|(at, _)| now.since(*at) < STEP) {
-            Some((_, newest)) => newest.merge(counts),
-            None => series.samples.push_front((now, *counts)),
+        match series.samples.front_mut() {
+            Some((at, newest)) if now.since(*at) < STEP => newest.merge(counts),
+            _ => series.samples.push_front((now, *counts)),
         }
     }
 
     /// Drops old samples, and then each route without recent samples that no longer `exists`.
     pub fn expire(&mut self, now: ClusterTime, exists: impl Fn(ServiceId, &str) -> bool) {
         self.routes.retain(|(service, address), Series { samples, .. }| {
-            let within = |age: Duration| samples.partition_point(|(at, _)| now.since(*at) <= age);
-            let recent = within(RETENTION);
-            let watched = within(ErrorLimit::MAX_WATCH);
-            samples.truncate(recent.max(watched.min(QUIET_SAMPLES)));
+            let count_within =
+                |age: Duration| samples.partition_point(|(at, _)| now.since(*at) <= age);
+            let recent = count_within(RETENTION);
+            // A quiet route also keeps some older samples, so that a long watch can gather enough requests.
+            let kept_for_watch = count_within(ErrorLimit::MAX_WATCH).min(QUIET_SAMPLES);
+            samples.truncate(recent.max(kept_for_watch));
             recent > 0 || exists(*service, address)
         });
     }
@@ -90,13 +92,21 @@ impl RequestSeries {
         now: ClusterTime,
     ) -> Option<RequestCounts> {
         let series = self.routes.get(route)?;
+        // The newest samples come first. Those that only stay for a long watch don't count.
         let samples =
             series.samples.iter().take_while(|(at, _)| *at >= from && now.since(*at) <= RETENTION);
-        let newest = first_requests(samples, MIN_FAILING);
-        let recent = series.since(now.before(FAILING_WINDOW).max(from));
-        let judged = if recent.tally.requests < MIN_FAILING { newest } else { recent };
-        let is_failing = judged.tally.error_rate() > 0.5 && newest.tally.errors > 0;
-        (judged.tally.requests >= MIN_FAILING && is_failing).then_some(judged)
+        let last_few = first_requests(samples, MIN_FAILING);
+        // The route has recovered, or has never failed.
+        if last_few.tally.errors == 0 {
+            return None;
+        }
+        let in_window = series.since(now.before(FAILING_WINDOW).max(from));
+        // A quiet route has too few requests in the window, so older ones count too.
+        let judged = if in_window.tally.requests < MIN_FAILING { last_few } else { in_window };
+        if judged.tally.requests < MIN_FAILING {
+            return None;
+        }
+        (judged.tally.error_rate() > 0.5).then_some(judged)
     }
 
     /// Why the service's route with that address is [failing](Self::failing); `None` if it isn't.
@@ -131,32 +141,37 @@ impl RequestSeries {
 
     /// The last `wanted` requests to a service before that time, or all retained ones.
     pub(crate) fn before(&self, service: &Service, end: ClusterTime, wanted: u64) -> Tally {
-        let samples = self.of(service).flat_map(|it| &it.samples);
-        let mut samples = Vec::from_iter(samples.filter(|(at, _)| *at <= end));
+        let all_samples = self.of(service).flat_map(|series| &series.samples);
+        let mut samples = Vec::from_iter(all_samples.filter(|(at, _)| *at <= end));
         samples.sort_by_key(|(at, _)| Reverse(*at));
         // Always include a few steps, so that every route and proxy is represented.
-        let recent = samples.iter().take_while(|(at, _)| end.since(*at) <= 3 * STEP);
-        let recent = recent.fold(Tally::default(), |sum, (_, it)| sum.plus(it.tally));
-        first_requests(samples.into_iter(), wanted.max(recent.requests)).tally
+        let last_steps = samples.iter().take_while(|(at, _)| end.since(*at) <= 3 * STEP);
+        let minimum = last_steps.fold(Tally::default(), |sum, (_, counts)| sum.plus(counts.tally));
+        first_requests(samples.into_iter(), wanted.max(minimum.requests)).tally
     }
 
-    /// Leaves out redirected names, whose requests reach no task.
+    /// The series of a service's routes. Leaves out redirected names, whose requests reach no task.
     fn of(&self, service: &Service) -> impl Iterator<Item = &Series> {
         let redirects = service.spec.routes().into_iter().filter(|it| it.redirect_to.is_some());
-        let redirects = Vec::from_iter(redirects.map(|it| it.address()));
-        let service = service.id;
-        let routes = self.routes.range((service, String::new())..);
-        routes
-            .take_while(move |((id, _), _)| *id == service)
-            .filter(move |((_, address), _)| !redirects.contains(address))
+        let redirected_addresses = Vec::from_iter(redirects.map(|route| route.address()));
+        let service_id = service.id;
+        // The map is sorted by service, and the empty address sorts first.
+        self.routes
+            .range((service_id, String::new())..)
+            .take_while(move |((id, _), _)| *id == service_id)
+            .filter(move |((_, address), _)| !redirected_addresses.contains(address))
             .map(|(_, series)| series)
     }
 }
 
 impl Series {
+    /// The sum of the samples from that time on.
     fn since(&self, from: ClusterTime) -> RequestCounts {
         let mut sum = RequestCounts::default();
-        self.samples.iter().take_while(|(at, _)| *at >= from).for_each(|(_, it)| sum.merge(it));
+        // The newest samples come first.
+        for (_, counts) in self.samples.iter().take_while(|(at, _)| *at >= from) {
+            sum.merge(counts);
+        }
         sum
     }
 }
@@ -168,12 +183,13 @@ fn response_timeout(spec: &ServiceSpec) -> Duration {
 /// When the service got its current response timeout; `None` if none of its revisions has another one.
 fn timeout_changed_at(service: &Service) -> Option<ClusterTime> {
     let limit = response_timeout(&service.spec);
-    let mut later = None;
+    // The time of the oldest revision so far that has the current timeout.
+    let mut in_force_since = None;
     for revision in service.revisions.iter().rev() {
         if response_timeout(&revision.spec) != limit {
-            return later;
+            return in_force_since;
         }
-        later = Some(revision.created_at);
+        in_force_since = Some(revision.created_at);
     }
     None
 }
