@@ -4,7 +4,6 @@
 //! write records that for the whole stack, so the order needs no client and outlasts a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::successors;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -27,45 +26,51 @@ pub fn remove_stack(
     origin: &Origin,
     now: ClusterTime,
 ) -> Vec<Change> {
-    let own = view.services().filter(|it| it.spec.annotations.stack() == stack);
-    let mut own: Vec<&Service> = own.map(AsRef::as_ref).collect();
+    let in_stack = view.services().filter(|it| it.spec.annotations.stack() == stack);
+    let mut services: Vec<&Service> = in_stack.map(AsRef::as_ref).collect();
     let dependents: BTreeMap<_, _> =
-        own.iter().map(|it| (it.id, stopped_first(view, it))).collect();
-    let stop_times: BTreeMap<_, _> =
-        own.iter().filter_map(|it| Some((it.id, stop_time(view, it.id)?))).collect();
+        services.iter().map(|service| (service.id, stopped_first(view, service))).collect();
     // Cycles aside, a service has more dependents than any of its dependents, so this sorts topologically.
-    own.sort_by_key(|it| dependents.get(&it.id).map(BTreeSet::len));
-    // When the tasks of each visited service have ended at the latest.
+    services.sort_by_key(|service| dependents.get(&service.id).map(BTreeSet::len));
+    // When the running tasks of each visited service have ended at the latest.
     let mut ends = BTreeMap::<ServiceId, ClusterTime>::new();
     let mut changes = Vec::new();
-    for service in own {
+    for service in services {
         let id = service.id;
-        let is_in_cycle =
-            |other: &ServiceId| dependents.get(other).is_some_and(|it| it.contains(&id));
-        let all = dependents.get(&id).into_iter().flatten().copied();
-        let after: Vec<_> = all.filter(|it| ends.contains_key(it) && !is_in_cycle(it)).collect();
-        let stop_time = stop_times.get(&id);
-        // A service without running tasks has no reason to wait for its dependents.
-        let deadline = if stop_time.is_some() {
-            after.iter().filter_map(|it| ends.get(it)).max()
+        let after = awaited_dependents(id, &dependents, &ends);
+        let last_end = after.iter().filter_map(|dependent| ends.get(dependent)).max().copied();
+        let stop_time = stop_time(view, id);
+        let has_running_tasks = stop_time.is_some();
+        let removed_at = if let Some(pending) = &service.removal {
+            // An earlier call has set the deadline.
+            pending.deadline
+        } else if has_running_tasks && let Some(deadline) = last_end {
+            // Its tasks keep serving until those of its dependents have ended.
+            let removal = PendingRemoval { after, deadline, origin: origin.clone() };
+            changes.push(Change::DeferRemoval(id, Box::new(removal)));
+            deadline
         } else {
-            None
+            changes.push(Change::RemoveService(id));
+            now
         };
-        let start = match (&service.removal, deadline) {
-            (Some(pending), _) => pending.deadline,
-            (None, Some(&deadline)) => {
-                let removal = PendingRemoval { after, deadline, origin: origin.clone() };
-                changes.push(Change::DeferRemoval(id, Box::new(removal)));
-                deadline
-            }
-            (None, None) => {
-                changes.push(Change::RemoveService(id));
-                now
-            }
-        };
-        ends.extend(stop_time.map(|time| (id, start.after(*time))));
+        if let Some(stop_time) = stop_time {
+            ends.insert(id, removed_at.after(stop_time));
+        }
     }
     changes
+}
+
+/// The dependents that a service waits for: those with running tasks, which `ends` lists. Services that
+/// depend on each other don't wait for each other.
+fn awaited_dependents(
+    service: ServiceId,
+    dependents: &BTreeMap<ServiceId, BTreeSet<ServiceId>>,
+    ends: &BTreeMap<ServiceId, ClusterTime>,
+) -> Vec<ServiceId> {
+    let is_in_cycle =
+        |other: &ServiceId| dependents.get(other).is_some_and(|theirs| theirs.contains(&service));
+    let own = dependents.get(&service).into_iter().flatten().copied();
+    own.filter(|other| ends.contains_key(other) && !is_in_cycle(other)).collect()
 }
 
 /// The service itself, and those of its stack that depend on it or join it, also through others.
@@ -73,10 +78,12 @@ pub(crate) fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<Service
     let mut found = BTreeSet::from([service.id]);
     let mut unvisited = vec![service];
     while let Some(next) = unvisited.pop() {
-        let followers = view.followers(&next.spec.annotations.name);
-        let own =
-            followers.filter(|it| it.spec.annotations.stack() == service.spec.annotations.stack());
-        unvisited.extend(own.filter(|it| found.insert(it.id)));
+        for follower in view.followers(&next.spec.annotations.name) {
+            let is_in_stack = follower.spec.annotations.stack() == service.spec.annotations.stack();
+            if is_in_stack && found.insert(follower.id) {
+                unvisited.push(follower);
+            }
+        }
     }
     found
 }
@@ -91,20 +98,28 @@ fn stop_time(view: &Snapshot, service: ServiceId) -> Option<Duration> {
 /// The services that get their order to stop before the service, or together with it: its [`dependents`], and
 /// those of a primary that it outlives. Their node stops such a pair in turn.
 pub(crate) fn stopped_first(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
-    let outlived = |sidecar: &Service| {
-        let primary = view.service_by_name(sidecar.spec.task.primary()?)?;
-        let is_own = primary.spec.annotations.stack() == sidecar.spec.annotations.stack();
-        (is_own && outlives_primary(view, sidecar, &sidecar.spec.task)).then_some(primary)
-    };
-    let first = successors(outlived(service), |it| outlived(it)).take(MAX_CHAIN).last();
-    dependents(view, first.map_or(service, AsRef::as_ref))
+    // The primary may itself be a sidecar that outlives its own primary.
+    let mut first_to_stop = service;
+    for _ in 0..MAX_CHAIN {
+        let Some(primary) = outlived_primary(view, first_to_stop) else { break };
+        first_to_stop = primary;
+    }
+    dependents(view, first_to_stop)
+}
+
+/// The sidecar's primary, if that is in the same stack and stops before the sidecar.
+fn outlived_primary<'v>(view: &'v Snapshot, sidecar: &Service) -> Option<&'v Service> {
+    let primary: &Service = view.service_by_name(sidecar.spec.task.primary()?)?;
+    let is_in_stack = primary.spec.annotations.stack() == sidecar.spec.annotations.stack();
+    (is_in_stack && outlives_primary(view, sidecar, &sidecar.spec.task)).then_some(primary)
 }
 
 fn is_running(view: &Snapshot, task: &Task) -> bool {
     task.may_run() && !view.is_lost(task)
 }
 
-/// Removes the service if its turn has come, and returns true then.
+/// Removes a service with a pending removal once its dependents are gone or its deadline has passed. Until then
+/// it asks to be woken again. Returns whether it removed the service.
 pub(crate) fn finish(builder: &mut PlanBuilder<'_>, id: ServiceId) -> bool {
     let view = builder.view;
     let Some(service) = view.service(&id) else { return false };

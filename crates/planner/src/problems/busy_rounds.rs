@@ -38,6 +38,7 @@ struct Rounds<'v> {
     /// The volume whose label sets the interval.
     volume: &'v Volume,
     interval: Duration,
+    /// How long a round usually takes.
     time: Duration,
 }
 
@@ -51,20 +52,26 @@ impl Rounds<'_> {
 /// A warning for the busiest group of each such node.
 pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
     let mut nodes = Vec::from_iter(rounds_by_node(view));
-    // If both ends are busy, the warning names the node on which the application runs.
-    nodes.sort_by_key(|(node, all)| all.iter().all(|it| it.volume.node != Some(*node)));
+    // If both ends are busy, the warning names the node on which the application runs. So senders come first.
+    nodes.sort_by_key(|(node, rounds)| {
+        let sends = rounds.iter().any(|group| group.volume.node == Some(*node));
+        if sends { 0 } else { 1 }
+    });
     let mut all = Vec::<Problem>::new();
     for problem in nodes.iter().filter_map(|(node, rounds)| problem(view, *node, rounds)) {
-        if all.iter().all(|it| it.key != problem.key) {
+        let is_listed = all.iter().any(|listed| listed.key == problem.key);
+        if !is_listed {
             all.push(problem);
         }
     }
     all
 }
 
+/// The rounds that each node sends or receives, one entry for each group.
 fn rounds_by_node(view: &Snapshot) -> BTreeMap<NodeId, Vec<Rounds<'_>>> {
     let mut labeled =
         Vec::from_iter(view.volumes().filter_map(|it| Some((it.policy().standby?, &**it))));
+    // The volume with the shortest interval stands for its group.
     labeled.sort_by_key(|(interval, _)| *interval);
     let mut covered = BTreeSet::new();
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
@@ -88,6 +95,7 @@ fn rounds_by_node(view: &Snapshot) -> BTreeMap<NodeId, Vec<Rounds<'_>>> {
     by_node
 }
 
+/// A warning about the node's busiest group, if `all` its rounds take more than [`BUSY_PERCENT`] of its time.
 fn problem(view: &Snapshot, node: NodeId, all: &[Rounds<'_>]) -> Option<Problem> {
     let percent = all.iter().map(Rounds::percent).sum::<u128>().min(100);
     if percent <= BUSY_PERCENT {
@@ -106,9 +114,7 @@ fn problem(view: &Snapshot, node: NodeId, all: &[Rounds<'_>]) -> Option<Problem>
     // The node's groups share the time.
     let groups = u32::try_from(all.len()).unwrap_or(u32::MAX);
     let needed = time.saturating_mul(SUGGESTED_PARTS).saturating_mul(groups).max(interval);
-    let usual = INTERVALS.iter().find(|(_, seconds)| Duration::from_secs(*seconds) > needed);
-    let hours = || format!("{}h", needed.as_secs() / 3600 + 1);
-    let longer = usual.map_or_else(hours, |(text, _)| (*text).to_owned());
+    let longer = interval_above(needed);
     let mut advice = format!(
         "if a failover may lose more writes, set a longer interval: `swarm volume update --label-add \
          {STANDBY_LABEL}={longer} {name}`"
@@ -119,4 +125,14 @@ fn problem(view: &Snapshot, node: NodeId, all: &[Rounds<'_>]) -> Option<Problem>
     let key = format!("{}/busy_rounds", volumes::key(volume));
     let busy = volumes::of_volume(volume, key, ProblemKind::Standby, &text, &advice);
     Some(Problem { severity: Severity::Warning, ..busy })
+}
+
+/// The shortest of the usual intervals that is longer than `time`, as a label's value.
+fn interval_above(time: Duration) -> String {
+    for (text, seconds) in INTERVALS {
+        if Duration::from_secs(seconds) > time {
+            return text.to_owned();
+        }
+    }
+    format!("{}h", time.as_secs() / 3600 + 1)
 }

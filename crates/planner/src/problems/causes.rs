@@ -44,20 +44,24 @@ pub(super) fn link(
     let mut recovering = BTreeMap::new();
     for problem in all.iter_mut().filter(|it| is_symptom(it.kind)) {
         let Some(service) = view.service_by_name(&problem.object) else { continue };
+        // The problem already names a cause that is in the list.
         if problem.cause.as_ref().is_some_and(|key| causes.listed.contains_key(key)) {
             continue;
         }
-        problem.cause = causes.listed_cause(service, problem).or_else(|| {
-            let node = causes.lost_node(service, problem)?;
-            let key = nodes::key(node.id);
-            if !causes.listed.contains_key(&key) {
-                if has_given_up(view, service, observed.now) {
-                    return None;
-                }
-                recovering.insert(node.id, nodes::recovering(node, observed));
+        problem.cause = causes.listed_cause(service, problem);
+        if problem.cause.is_some() {
+            continue;
+        }
+        let Some(node) = causes.lost_node(service, problem) else { continue };
+        let node_key = nodes::key(node.id);
+        // The node is back, so the list needs a problem that says that its services are recovering.
+        if !causes.listed.contains_key(&node_key) {
+            if has_given_up(view, service, observed.now) {
+                continue;
             }
-            Some(key)
-        });
+            recovering.insert(node.id, nodes::recovering(node, observed));
+        }
+        problem.cause = Some(node_key);
     }
     all.extend(recovering.into_values());
     blame_releases(view, all);
@@ -89,6 +93,23 @@ pub(super) fn recent_switch(volume: &Volume, now: ClusterTime) -> Option<Cluster
     switches.map(|it| it.ended_at).max().filter(|at| now.since(*at) < RECOVERY_TIME)
 }
 
+/// Whether the symptom began late enough to be an effect of `cause`.
+fn may_follow(symptom: &Problem, cause: &Problem) -> bool {
+    // Only a failed run is listed until the next one, and so may be much older than the other problem.
+    if symptom.kind != ProblemKind::JobFailed {
+        return true;
+    }
+    let Some(cause_since) = cause.since else { return true };
+    symptom.since.is_some_and(|since| since >= cause_since.before(DETECTION_TIME))
+}
+
+/// The outage of a node, with which a service has lost a task.
+struct NodeLoss<'v> {
+    node: &'v Node,
+    at: ClusterTime,
+}
+
+/// Finds the causes of symptoms.
 struct Causes<'v> {
     view: &'v Snapshot,
     observed: &'v Observations,
@@ -98,13 +119,21 @@ struct Causes<'v> {
 }
 
 impl<'v> Causes<'v> {
-    /// The key of a current problem that explains the symptom.
+    /// The key of a current problem that explains the symptom: one of the service's own, or else the outage of
+    /// a service that it needs.
     fn listed_cause(&self, service: &'v Service, symptom: &Problem) -> Option<String> {
-        // A failed run is listed until the next one, so it may be much older than the other problem.
-        let may_follow = |cause: &&Problem| {
-            let earliest = cause.since.map(|since| since.before(DETECTION_TIME));
-            symptom.kind != ProblemKind::JobFailed || symptom.since >= earliest
-        };
+        let own = self.own_problems(service, symptom.kind);
+        let outages = self
+            .needed(service, symptom.kind)
+            .into_iter()
+            .filter(|needed| !self.was_lost_after(needed, symptom))
+            .filter_map(|needed| self.outage(needed, service));
+        let cause = own.into_iter().chain(outages).find(|cause| may_follow(symptom, cause))?;
+        Some(cause.key.clone())
+    }
+
+    /// The problems of the service's volumes, host and readiness that would explain a symptom of this kind.
+    fn own_problems(&self, service: &'v Service, kind: ProblemKind) -> Vec<&Problem> {
         let mut own: Vec<&Problem> = Vec::new();
         // A member that fails doesn't use the volumes of the other members.
         if !service.spec.has_members() {
@@ -113,29 +142,30 @@ impl<'v> Causes<'v> {
         }
         own.extend(self.host_problem(service).and_then(|key| self.listed.get(&key)));
         // A route fails while no task passes its readiness check.
-        if symptom.kind == ProblemKind::RouteFailing {
+        if kind == ProblemKind::RouteFailing {
             own.extend(self.readiness(service));
         }
-        // A service that was lost with a node explains no symptom that is older than that loss.
-        let needed = self.needed(service, symptom.kind).into_iter().filter(|needed| {
-            let losses = self.recent_losses(needed);
-            losses.is_empty() || losses.iter().any(|(_, at)| self.began_with(symptom, *at))
-        });
-        let outages = needed.filter_map(|needed| self.outage(needed, service));
-        own.into_iter().chain(outages).find(may_follow).map(|cause| cause.key.clone())
+        own
     }
 
-    /// False if the symptom is known to be older than the loss of a node.
-    fn began_with(&self, symptom: &Problem, lost_at: ClusterTime) -> bool {
+    /// Whether the service was lost with a node only after the symptom began, and so cannot explain it.
+    fn was_lost_after(&self, service: &'v Service, symptom: &Problem) -> bool {
+        let losses = self.recent_losses(service);
+        !losses.is_empty() && losses.iter().all(|loss| self.began_before(symptom, loss.at))
+    }
+
+    /// Whether the symptom is known to be older than the loss of a node.
+    fn began_before(&self, symptom: &Problem, lost_at: ClusterTime) -> bool {
         let earliest = self.observed.wall(lost_at.before(DETECTION_TIME));
-        symptom.since.is_none_or(|since| since >= earliest)
+        symptom.since.is_some_and(|since| since < earliest)
     }
 
-    /// The services whose outage would explain the symptom. None of them explains a task without a node.
+    /// The services whose outage would explain a symptom of this kind.
     fn needed(&self, service: &'v Service, kind: ProblemKind) -> Vec<&'v Service> {
         let mut needed = needed_by(self.view, service);
         match kind {
             ProblemKind::RouteFailing => needed.extend(needed_by_routes(self.view, service)),
+            // No other service explains a task without a node, except the primary of a sidecar.
             ProblemKind::ShortOfTasks | ProblemKind::JobOverdue if self.is_unplaced(service) => {
                 needed.retain(|it| service.spec.task.is_sidecar_of(&it.spec.annotations.name));
             }
@@ -144,6 +174,7 @@ impl<'v> Causes<'v> {
         needed
     }
 
+    /// Whether a task of the service waits for a node.
     fn is_unplaced(&self, service: &Service) -> bool {
         self.view.tasks_of_service(&service.id).any(|it| it.wanted() && it.node.is_none())
     }
@@ -153,15 +184,17 @@ impl<'v> Causes<'v> {
         let name = &service.spec.annotations.name;
         // A sidecar needs the task in its own slot.
         let is_sidecar = dependent.spec.task.is_sidecar_of(name);
-        let is_out = |problem: &&Problem| {
+        if let Some(problem) = self.listed.get(&service_key(name)) {
             // A task in a crash loop serves now and then, which is not enough.
             let is_looping = problem.kind == ProblemKind::CrashLoop;
             if is_looping && (is_sidecar || !self.serves_steadily(service)) {
-                return true;
+                return Some(problem);
             }
-            !survived::serves(self.view, service)
-        };
-        self.listed.get(&service_key(name)).filter(is_out).or_else(|| self.readiness(service))
+            if !survived::serves(self.view, service) {
+                return Some(problem);
+            }
+        }
+        self.readiness(service)
     }
 
     /// Whether enough slots serve that are not in a crash loop.
@@ -172,27 +205,44 @@ impl<'v> Causes<'v> {
         steady.count() as u64 >= service.spec.min_serving_tasks()
     }
 
+    /// The listed problem that none of the service's tasks passes its readiness check.
     fn readiness(&self, service: &Service) -> Option<&Problem> {
         self.listed.get(&format!("{}/readiness", service_key(&service.spec.annotations.name)))
     }
 
-    /// The key of the full disk or pool under a failing task, or of the loss of the only suitable nodes.
+    /// The key of the problem of a host that keeps the service's tasks from working.
     fn host_problem(&self, service: &Service) -> Option<String> {
-        let view = self.view;
-        let is_ready = |node: &Node| node.status.state == NodeState::Ready;
         if self.is_unplaced(service) {
-            let constraints = &service.spec.task.placement.constraints;
-            let suitable = || view.nodes().filter(|it| constraint::met(constraints, it));
-            if suitable().any(|node| is_ready(node)) {
-                return None;
-            }
-            return suitable().next().map(|node| nodes::key(node.id));
+            self.lost_placement(service)
+        } else {
+            self.full_storage(service)
         }
-        let failing = view.tasks_of_service(&service.id);
-        let last = failing.filter(|it| it.has_failed() || it.status.unhealthy).last()?;
-        let node = view.node(&last.node?).filter(|it| is_ready(it))?;
-        let mut volumes = last.volumes.iter().filter_map(|it| view.volume_by_name(&it.mount.name));
-        nodes::cause(view, node.id).or_else(|| volumes.find_map(|it| pools::cause_of(view, it)))
+    }
+
+    /// The key of the first node that meets the service's constraints, if no such node is ready.
+    fn lost_placement(&self, service: &Service) -> Option<String> {
+        let constraints = &service.spec.task.placement.constraints;
+        let suitable = || self.view.nodes().filter(|node| constraint::met(constraints, node));
+        if suitable().any(|node| node.status.state == NodeState::Ready) {
+            return None;
+        }
+        suitable().next().map(|node| nodes::key(node.id))
+    }
+
+    /// The key of the full disk, or of the broken pool, under the service's last failing task.
+    fn full_storage(&self, service: &Service) -> Option<String> {
+        let view = self.view;
+        let tasks = view.tasks_of_service(&service.id);
+        let failing = tasks.filter(|task| task.has_failed() || task.status.unhealthy).last()?;
+        let node = view.node(&failing.node?)?;
+        // The loss of a node is left to `lost_node`.
+        if node.status.state != NodeState::Ready {
+            return None;
+        }
+        let mut volumes =
+            failing.volumes.iter().filter_map(|it| view.volume_by_name(&it.mount.name));
+        nodes::cause(view, node.id)
+            .or_else(|| volumes.find_map(|volume| pools::cause_of(view, volume)))
     }
 
     /// The node whose recent loss explains the symptom: it began at that time, and the service hasn't
@@ -206,22 +256,23 @@ impl<'v> Causes<'v> {
         suspects.extend(self.needed(service, symptom.kind));
         // The loss of another service's data doesn't explain a task without a node.
         if !stack.is_empty() && !self.is_unplaced(service) {
-            let data = self.statuses.iter().filter(|status| status.volume.stack == stack);
-            let names = data.flat_map(|status| &status.services);
-            suspects
-                .extend(names.filter_map(|name| self.view.service_by_name(name)).map(|it| &**it));
+            let volumes = self.statuses.iter().filter(|status| status.volume.stack == stack);
+            for name in volumes.flat_map(|status| &status.services) {
+                if let Some(with_data) = self.view.service_by_name(name) {
+                    suspects.push(with_data);
+                }
+            }
         }
-        let losses =
-            suspects.into_iter().flat_map(|it| self.recent_losses(it)).filter(|(_, lost_at)| {
-                let is_unchanged = service.job.is_some() || service.meta.updated_at <= *lost_at;
-                is_unchanged && self.began_with(symptom, *lost_at)
-            });
-        losses.max_by_key(|(_, lost_at)| *lost_at).map(|(node, _)| node)
+        let losses = suspects.into_iter().flat_map(|suspect| self.recent_losses(suspect));
+        let explaining = losses.filter(|loss| {
+            let has_changed_since = service.job.is_none() && service.meta.updated_at > loss.at;
+            !has_changed_since && !self.began_before(symptom, loss.at)
+        });
+        explaining.max_by_key(|loss| loss.at).map(|loss| loss.node)
     }
 
-    /// The nodes with which the service has lost a task, and the times of those losses. Empty once the
-    /// service has had time to recover.
-    fn recent_losses(&self, service: &'v Service) -> Vec<(&'v Node, ClusterTime)> {
+    /// The outages with which the service has lost a task. Empty once the service has had time to recover.
+    fn recent_losses(&self, service: &'v Service) -> Vec<NodeLoss<'v>> {
         let losses = self.view.tasks_of_service(&service.id).filter_map(|task| {
             let node: &Node = self.view.node(&task.node?)?;
             let lost_at = if node.may_run_tasks() {
@@ -229,7 +280,7 @@ impl<'v> Causes<'v> {
             } else {
                 self.loss_on_absent_node(service, task, node)?
             };
-            Some((node, lost_at))
+            Some(NodeLoss { node, at: lost_at })
         });
         losses.collect()
     }
@@ -264,6 +315,7 @@ impl<'v> Causes<'v> {
     ) -> Option<ClusterTime> {
         let now = self.observed.now;
         let lost_at = node.status.down_at.or(node.status.stopped_at)?;
+        // The task had ended before the outage.
         if !ran_until(task, lost_at) {
             return None;
         }
@@ -291,26 +343,38 @@ fn ran_until(task: &Task, at: ClusterTime) -> bool {
 }
 
 /// Makes a failed release the cause of its services' problems, unless they have another cause or began
-/// much later. The deployment says all that the paused updates of its services would say.
+/// much later. A release is a failed deployment or a paused update. Also drops the paused updates that a
+/// failed deployment covers, and causes that are not in the list.
 fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
-    let starts: BTreeMap<_, _> = all.iter().map(|it| (it.key.clone(), it.since)).collect();
-    let mut releases = paused_updates(view, all);
-    let mut redundant = BTreeSet::new();
+    let since_by_key: BTreeMap<_, _> = all.iter().map(|it| (it.key.clone(), it.since)).collect();
+    let mut release_by_service = paused_updates(view, all);
+    let mut superseded = BTreeSet::new();
     for (service, deployment) in broken_deployments(view, all) {
-        redundant.extend(releases.insert(service, deployment));
+        if let Some(earlier) = release_by_service.insert(service, deployment) {
+            superseded.insert(earlier);
+        }
     }
-    all.retain(|it| it.kind != ProblemKind::UpdatePaused || !redundant.contains(&it.key));
+    // The deployment says all that the paused updates of its services would say.
+    all.retain(|problem| {
+        let is_covered =
+            problem.kind == ProblemKind::UpdatePaused && superseded.contains(&problem.key);
+        !is_covered
+    });
 
+    // The keys of each release and of a service that it is now the cause of.
     let mut blamed = BTreeSet::new();
     for problem in all.iter_mut() {
-        if problem.cause.as_ref().is_some_and(|key| starts.contains_key(key)) {
+        let has_listed_cause =
+            problem.cause.as_ref().is_some_and(|key| since_by_key.contains_key(key));
+        if has_listed_cause {
             continue;
         }
         problem.cause = None;
-        let Some(release) = releases.get(&problem.key) else { continue };
+        let Some(release) = release_by_service.get(&problem.key) else { continue };
         // The service kept working for long after the release had failed.
-        let failed_at = starts.get(release).copied().flatten();
-        if failed_at.is_some_and(|at| problem.since > Some(at.after(RELEASE_TIME))) {
+        if let Some(failed_at) = since_by_key.get(release).copied().flatten()
+            && problem.since.is_some_and(|since| since > failed_at.after(RELEASE_TIME))
+        {
             continue;
         }
         problem.cause = Some(release.clone());
@@ -351,13 +415,19 @@ fn broken_deployments(view: &Snapshot, all: &[Problem]) -> Vec<(String, String)>
 
 /// The names of the services that have failed in a deployment, and that no user has updated since.
 fn failed_services<'v>(view: &Snapshot, deployment: &'v Deployment) -> Vec<&'v str> {
-    let is_unchanged = |name: &&str| {
-        let service = view.service_by_name(name);
-        let rollout = service.and_then(|it| it.revision(it.current_revision()?.rollout));
-        rollout
-            .is_some_and(|it| it.author.is_empty() || it.created_at <= deployment.meta.created_at)
-    };
-    deployment.status.failures.iter().map(|it| it.service.as_str()).filter(is_unchanged).collect()
+    let mut names = Vec::new();
+    for failure in &deployment.status.failures {
+        let name = failure.service.as_str();
+        let Some(service) = view.service_by_name(name) else { continue };
+        let Some(current) = service.current_revision() else { continue };
+        let Some(rollout) = service.revision(current.rollout) else { continue };
+        // A revision that the managers wrote has no author.
+        let is_by_managers = rollout.author.is_empty();
+        if is_by_managers || rollout.created_at <= deployment.meta.created_at {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// Drops causes that are not in the list, and replaces the others by the end of their chain. In a cycle,
@@ -367,43 +437,69 @@ fn follow_chains(all: &mut [Problem]) {
         all.iter().map(|it| (it.key.clone(), it.cause.clone())).collect();
     let cause_of = |key: &String| causes.get(key)?.clone().filter(|it| causes.contains_key(it));
     let chain = |key: String| iter::successors(Some(key), cause_of).take(MAX_CHAIN);
-    // A long enough chain ends at its root or in a cycle. From there, a second one visits only that cycle.
-    let roots: BTreeMap<&String, String> = causes
-        .keys()
-        .filter_map(|key| Some((key, chain(chain(key.clone()).last()?).min()?)))
-        .collect();
+    let root_of = |key: &String| {
+        // A long enough chain ends at its root or in a cycle. From there, a second one visits only that cycle.
+        let end = chain(key.clone()).last()?;
+        chain(end).min()
+    };
+    let roots: BTreeMap<&String, String> =
+        causes.keys().filter_map(|key| Some((key, root_of(key)?))).collect();
     for problem in all {
-        let root = roots.get(&problem.key).filter(|root| roots.get(root) == Some(*root));
-        problem.cause = root.filter(|root| **root != problem.key).cloned();
+        problem.cause = None;
+        let Some(root) = roots.get(&problem.key) else { continue };
+        // A chain or cycle that is longer than `MAX_CHAIN` may yield a key that is not its own root.
+        let is_true_root = roots.get(root) == Some(root);
+        if is_true_root && *root != problem.key {
+            problem.cause = Some(root.clone());
+        }
     }
 }
 
 /// An effect keeps its advice only if it needs an action of its own, and no other problem of its incident
 /// names that action.
 fn drop_needless_advice(statuses: &[VolumeStatus], all: &mut [Problem]) {
-    let roots = all.iter().filter(|it| it.cause.is_none());
-    let roots: BTreeMap<String, Problem> = roots.map(|it| (it.key.clone(), it.clone())).collect();
+    let mut roots = BTreeMap::new();
+    for root in all.iter().filter(|problem| problem.cause.is_none()) {
+        roots.insert(root.key.clone(), root.clone());
+    }
+    // The advice that each incident already gives, with the key of its root.
     let mut given: BTreeSet<(String, String)> =
-        roots.values().map(|it| (it.key.clone(), it.advice.to_string())).collect();
+        roots.values().map(|root| (root.key.clone(), root.advice.to_string())).collect();
     for effect in all {
-        let Some(root) = effect.cause.as_ref().and_then(|it| roots.get(it)) else { continue };
-        let volume = || statuses.iter().find(|it| it.volume.name() == effect.object);
-        let needs_action = match effect.kind {
-            kind if is_symptom(kind) => false,
-            _ if root.kind.subject() != Subject::Node => true,
-            ProblemKind::VolumeUnavailable => {
-                root.kind != ProblemKind::NodeDown
-                    || volume().is_some_and(|it| it.state != VolumeState::Unavailable)
-            }
-            ProblemKind::Failover => true,
-            // A volume on another node can be saved meanwhile.
-            ProblemKind::Backup => volume().is_some_and(|it| {
-                it.node != root.node || !it.volume.activity.damaged_snapshot.is_empty()
-            }),
-            _ => false,
-        };
-        if !needs_action || !given.insert((root.key.clone(), effect.advice.to_string())) {
+        let Some(root) = effect.cause.as_ref().and_then(|key| roots.get(key)) else { continue };
+        if !needs_own_action(effect, root, statuses) {
+            effect.advice.clear();
+            continue;
+        }
+        let is_new = given.insert((root.key.clone(), effect.advice.to_string()));
+        if !is_new {
             effect.advice.clear();
         }
+    }
+}
+
+/// Whether the user has something to do about `effect` besides fixing `root`.
+fn needs_own_action(effect: &Problem, root: &Problem, statuses: &[VolumeStatus]) -> bool {
+    // A service works again once its cause is fixed.
+    if is_symptom(effect.kind) {
+        return false;
+    }
+    // Only the advice of a node's problem stands in for that of other effects.
+    if root.kind.subject() != Subject::Node {
+        return true;
+    }
+    let volume = || statuses.iter().find(|status| status.volume.name() == effect.object);
+    match effect.kind {
+        // The advice for a node that is down covers the volumes that only wait for it.
+        ProblemKind::VolumeUnavailable if root.kind == ProblemKind::NodeDown => {
+            volume().is_some_and(|status| status.state != VolumeState::Unavailable)
+        }
+        ProblemKind::VolumeUnavailable | ProblemKind::Failover => true,
+        // A volume on another node can be saved meanwhile, and the node's return repairs no damage.
+        ProblemKind::Backup => volume().is_some_and(|status| {
+            let is_damaged = !status.volume.activity.damaged_snapshot.is_empty();
+            status.node != root.node || is_damaged
+        }),
+        _ => false,
     }
 }

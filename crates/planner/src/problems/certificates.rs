@@ -20,28 +20,31 @@ const FIRST_RETRY: Duration = Duration::from_secs(15);
 /// late.
 const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// `now` is the wall clock. Certificates that no route needs do not count.
+/// The problems of the certificates that a route or the page needs. `now` is the wall clock.
 pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
     let routes =
         view.routes().map(|(service, route)| (route.host, service.spec.annotations.stack()));
+    // The page belongs to no stack.
     let page = view.cluster().and_then(|it| it.spec.https.ui_host()).map(|host| (host, ""));
-    let hosts: BTreeMap<_, &str> = routes.chain(page).collect();
+    let stacks_by_host: BTreeMap<_, &str> = routes.chain(page).collect();
     let mut all = Vec::new();
     let mut first_with_error = BTreeMap::new();
-    for (host, stack) in hosts {
+    for (host, stack) in stacks_by_host {
         let Some(certificate) = view.certificate_by_name(host.as_str()) else { continue };
         let is_new = now.since(certificate.meta.wall_created_at()) < ORDER_TIMEOUT;
+        // A check that ran while a proxy was starting says nothing about DNS or firewalls.
         if is_new && was_checked_too_early(view, certificate) {
             continue;
         }
         let Some(problem) = problem(certificate, now) else { continue };
-        let cause = match certificate.fault().map(without_host) {
+        let root = match certificate.fault().map(without_host) {
             // Equal errors have one cause, such as an authority that is down.
             Some(error) => first_with_error.entry(error).or_insert(problem.key.clone()).clone(),
             // An order waits for the proxy.
             None => service_key(proxy::NAME),
         };
-        let cause = Some(cause).filter(|cause| *cause != problem.key);
+        // The first problem with an error is the root itself.
+        let cause = if root == problem.key { None } else { Some(root) };
         all.push(Problem { stack: stack.to_owned(), cause, ..problem });
     }
     all
@@ -54,6 +57,7 @@ fn without_host(fault: &CertificateFault) -> (String, BTreeMap<String, String>) 
     (fault.code, fault.details)
 }
 
+/// A fault if the certificate is missing or has expired, or a warning if its renewal fails or is late.
 fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
     let name = certificate.host();
     let host = name.to_owned();
@@ -72,7 +76,9 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
         }
         Some(issued) => {
             let left = issued.not_after.since(now);
-            let notice = NOTICE.min(issued.not_after.since(issued.renew_at()) / 2);
+            let renewal_window = issued.not_after.since(issued.renew_at());
+            let notice = NOTICE.min(renewal_window / 2);
+            // No renewal has failed, and there is still time for one.
             if cause.is_none() && left > notice {
                 return None;
             }

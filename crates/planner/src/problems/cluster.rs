@@ -38,7 +38,8 @@ fn of_cluster(kind: ProblemKind, severity: Severity, text: &str, advice: &str) -
     Problem { severity, advice: advice.into(), ..fault }
 }
 
-/// The manager may also be cut off from a majority that works, so the text names it.
+/// The fault that `manager` hears no leader. It may be cut off from a majority that works, so the text
+/// names it.
 pub(super) fn no_quorum(view: &Snapshot, manager: NodeId) -> Problem {
     let name = node_name(view, manager);
     let text = format!("no manager leads, as far as {name} knows, so nothing can change");
@@ -48,20 +49,23 @@ pub(super) fn no_quorum(view: &Snapshot, manager: NodeId) -> Problem {
     of_cluster(ProblemKind::NoQuorum, Severity::Fault, &text, advice)
 }
 
+/// A warning if managers are unreachable, and the others are a bare majority.
 fn quorum_at_risk(observed: &Observations) -> Option<Problem> {
     let voters = observed.voters;
-    let first = observed.unreachable.keys().next()?;
+    let first_unreachable = observed.unreachable.keys().next()?;
     let left = voters.saturating_sub(observed.unreachable.len());
-    (left <= voters / 2 + 1).then(|| {
+    let quorum = voters / 2 + 1;
+    (left <= quorum).then(|| {
         let text = format!(
             "the cluster stops accepting changes if one more manager fails: {left} of {voters} answer"
         );
         let advice = "bring the other managers back, or replace them: `swarm node promote NODE`";
         let risk = of_cluster(ProblemKind::QuorumAtRisk, Severity::Warning, &text, advice);
-        Problem { cause: Some(nodes::key(*first)), ..risk }
+        Problem { cause: Some(nodes::key(*first_unreachable)), ..risk }
     })
 }
 
+/// A warning while the cluster's clock is well ahead of the wall clock.
 fn clock(observed: &Observations) -> Option<Problem> {
     let ahead = observed.clock_ahead;
     let whole = |time: Duration| format_duration(Duration::from_secs(time.as_secs()));
@@ -78,6 +82,7 @@ fn clock(observed: &Observations) -> Option<Problem> {
     })
 }
 
+/// A warning if the root certificate expires soon.
 fn root(observed: &Observations) -> Option<Problem> {
     let left = observed.root_expires_at?.since(observed.wall_now());
     (left < ROOT_NOTICE).then(|| {
@@ -93,6 +98,7 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
     of_faults(format!("cluster/{}", kind.as_str()), kind, "cluster", faults.iter().map(Fault::from))
 }
 
+/// A warning if the cluster has backups, but their key has not been exported.
 fn backup_key(view: &Snapshot) -> Option<Problem> {
     let cluster = view.cluster()?;
     (cluster.spec.backup.is_some() && cluster.backup_key_needs_export).then(|| {
@@ -106,11 +112,14 @@ fn backup_key(view: &Snapshot) -> Option<Problem> {
 /// The failed, overdue and paused backups of the cluster. `now` is the cluster's time.
 #[must_use]
 pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<ClusterBackupFault> {
-    let Some(cluster) = view.cluster().filter(|it| it.spec.backup.is_some() && !it.is_drill) else {
+    let Some(cluster) = view.cluster() else { return Vec::new() };
+    // A cluster without a repository saves no backups, and neither does a drill.
+    if cluster.spec.backup.is_none() || cluster.is_drill {
         return Vec::new();
-    };
+    }
     let mut faults = Vec::from_iter(cluster.repository.fault.clone().map(ClusterBackupFault::Copy));
     match repository_refusal(view) {
+        // The address is new, and the leader has yet to claim the repository.
         Some(CopyFault::Unclaimed) => {}
         Some(refusal) => faults.push(refusal.into()),
         None => faults.extend(backup_faults(&view.backup_status(), now)),
@@ -118,13 +127,20 @@ pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<ClusterBa
     faults
 }
 
+/// The faults of the last backup, check and image copies, and whether the last good backup is too old.
 fn backup_faults(status: &ClusterBackupStatus, now: ClusterTime) -> Vec<ClusterBackupFault> {
-    let attempts = status.attempt.iter().chain(&status.check).map(|it| &it.fault);
-    let failed = attempts.chain(status.images.iter().map(|it| &it.fault)).flatten().cloned();
-    let age = status.last.as_ref().map(|last| now.since(last.taken_at));
-    let overdue =
-        age.filter(|age| *age > MAX_BACKUP_AGE).map(|age| ClusterBackupFault::Overdue { age });
-    failed.chain(overdue).collect()
+    let mut faults = Vec::new();
+    for attempt in status.attempt.iter().chain(&status.check) {
+        faults.extend(attempt.fault.clone());
+    }
+    faults.extend(status.images.iter().filter_map(|images| images.fault.clone()));
+    if let Some(last) = &status.last {
+        let age = now.since(last.taken_at);
+        if age > MAX_BACKUP_AGE {
+            faults.push(ClusterBackupFault::Overdue { age });
+        }
+    }
+    faults
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::wording::service_fault;
 
 const NO_REPLICAS: ServiceMode = ServiceMode::Replicated { replicas: 0 };
 
-/// Each is only a warning. If a dependent fails, that fault becomes its effect.
+/// A warning for each such service. If a dependent fails, that fault becomes its effect.
 pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
     let scaled_down = view.services().filter(|it| it.spec.mode == NO_REPLICAS && !it.is_stopped());
     let by_hand = scaled_down.filter(|it| !is_off_in_files(view, it));
@@ -28,20 +28,30 @@ fn problem(view: &Snapshot, service: &Service) -> Option<Problem> {
     })
 }
 
+/// Whether the service is meant to keep running, and needs the service `name` to run too.
 fn is_server_that_needs(service: &Service, name: &str) -> bool {
-    let mut dependencies = service.spec.depends_on.iter();
-    service.job.is_none()
-        && service.kind != ServiceKind::OneShot
-        && !service.is_turned_off()
-        && dependencies
-            .any(|it| it.service == name && it.condition != DependencyCondition::Completed)
+    let is_job = service.job.is_some() || service.kind == ServiceKind::OneShot;
+    if is_job || service.is_turned_off() {
+        return false;
+    }
+    // A dependency that only has to complete need not run.
+    service.spec.depends_on.iter().any(|dependency| {
+        dependency.service == name && dependency.condition != DependencyCondition::Completed
+    })
 }
 
-/// As in Compose, a file can turn a dependency off, such as a database that production has elsewhere.
+/// Whether the last deployment that named a number of replicas set it to 0. As in Compose, a file can turn a
+/// dependency off, such as a database that production has elsewhere.
 fn is_off_in_files(view: &Snapshot, service: &Service) -> bool {
     let annotations = &service.spec.annotations;
     let deployments = view.deployments_of(annotations.stack());
-    let entries = deployments.filter_map(|it| Some(it.service(&annotations.name)?.0));
-    let last = entries.filter(|it| !it.keeps_scale).last();
-    last.and_then(|it| it.spec.as_ref()).is_some_and(|it| it.mode == NO_REPLICAS)
+    let mut last_scaled_spec = None;
+    for deployment in deployments {
+        if let Some((entry, _)) = deployment.service(&annotations.name)
+            && !entry.keeps_scale
+        {
+            last_scaled_spec = entry.spec.as_ref();
+        }
+    }
+    last_scaled_spec.is_some_and(|spec| spec.mode == NO_REPLICAS)
 }

@@ -15,14 +15,21 @@ pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
     if !view.is_drill() {
         return;
     }
-    let services = view.services().filter_map(|service| {
-        Some(service_fault(service, SkippedInDrill, skipped_in_drill(view, &service.spec)?.text()))
-    });
-    let mut warnings: Vec<Problem> = services.collect();
-    let names: BTreeSet<String> = warnings.iter().map(|it| it.object.clone()).collect();
-    all.retain(|it| match it.kind {
-        ClusterBackup | History | Standby => false,
-        kind => kind.subject() != Subject::Service || !names.contains(&it.object),
+    let mut warnings = Vec::new();
+    let mut skipped_services = BTreeSet::new();
+    for service in view.services() {
+        if let Some(why) = skipped_in_drill(view, &service.spec) {
+            warnings.push(service_fault(service, SkippedInDrill, why.text()));
+            skipped_services.insert(&service.spec.annotations.name);
+        }
+    }
+    // A drill saves nothing.
+    all.retain(|problem| !matches!(problem.kind, ClusterBackup | History | Standby));
+    // The warning replaces the other problems of a skipped service.
+    all.retain(|problem| {
+        let is_of_skipped = problem.kind.subject() == Subject::Service
+            && skipped_services.contains(&problem.object);
+        !is_of_skipped
     });
     let text = format!("this cluster is a drill: {LIMITS}");
     let drill = fault("cluster/drill".to_owned(), Drill, "cluster", &text);

@@ -11,7 +11,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{FailoverFault, ProtectionFault};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::problem::{Problem, ProblemKind};
-use swarm_types::{ClusterTime, Service, Volume};
+use swarm_types::{ClusterTime, Service, Timestamp, Volume};
 
 use super::observations::Observations;
 use super::survived::serves;
@@ -33,7 +33,8 @@ const RESUME_TIME: Duration = Duration::from_secs(60);
 pub(super) fn has_just_grown(view: &Snapshot, now: ClusterTime) -> bool {
     let mut joins = Vec::from_iter(view.nodes().filter_map(|node| node.status.activated_at));
     joins.sort_unstable();
-    joins.get(1).is_some_and(|at| now.since(*at) < SETUP_TIME)
+    let second_join = joins.get(1);
+    second_join.is_some_and(|at| now.since(*at) < SETUP_TIME)
 }
 
 /// Whether the standby copy has this fault only because a command replaces the volume's data.
@@ -57,6 +58,7 @@ pub(super) fn is_blocker(
     blocker: &FailoverFault,
     now: ClusterTime,
 ) -> bool {
+    // After a failed round, the next one cannot be counted on.
     if volume.activity.outcome(OperationKind::Standby).is_some_and(|last| last.fault.is_some()) {
         return false;
     }
@@ -87,19 +89,25 @@ fn is_planned_switch(kind: OperationKind) -> bool {
     kind.switches_copy() && kind != OperationKind::Failover
 }
 
-/// When the last successful command had stopped the volume's tasks.
+/// From when to when the last planned switch stopped the volume's tasks; `None` if it failed.
 fn last_pause(volume: &Volume) -> Option<Range<ClusterTime>> {
     let switches = volume.activity.outcomes.iter().filter(|it| is_planned_switch(it.kind));
     let last = switches.max_by_key(|it| it.ended_at)?;
-    last.fault.is_none().then(|| last.ended_at.before(last.pause)..last.ended_at)
+    if last.fault.is_some() {
+        return None;
+    }
+    let stopped_at = last.ended_at.before(last.pause);
+    Some(stopped_at..last.ended_at)
 }
 
 /// When a command stopped the volume's tasks; `None` unless that still explains their absence.
 fn paused_at(volume: &Volume, now: ClusterTime) -> Option<ClusterTime> {
     let mut running = volume.operations().filter(|it| is_planned_switch(it.kind));
+    // A command keeps the tasks stopped right now.
     if let Some(since) = running.find_map(|it| it.stopping_since) {
         return (now.since(since) < PAUSE_TIME).then_some(since);
     }
+    // A command has finished in its normal time, and the tasks are still starting.
     let pause = last_pause(volume)?;
     let is_normal = pause.end.since(pause.start) < PAUSE_TIME && now.since(pause.end) < RESUME_TIME;
     is_normal.then_some(pause.start)
@@ -112,34 +120,54 @@ pub(super) fn drop_symptoms(
     statuses: &[VolumeStatus],
     all: &mut Vec<Problem>,
 ) {
-    use ProblemKind::{
-        CrashLoop, DeploymentFailed, NotReady, RouteFailing, ShortOfTasks, Unhealthy, UpdatePaused,
-    };
-    let paused = statuses.iter().filter_map(|it| Some((it, paused_at(&it.volume, observed.now)?)));
-    let paused = Vec::from_iter(paused);
-    let keys = BTreeSet::from_iter(all.iter().map(|problem| problem.key.clone()));
-    let failed =
-        all.iter().filter(|problem| matches!(problem.kind, DeploymentFailed | UpdatePaused));
-    let failed_stacks = BTreeSet::from_iter(failed.map(|problem| problem.stack.clone()));
+    let pauses = Vec::from_iter(statuses.iter().filter_map(|status| {
+        let since = observed.wall(paused_at(&status.volume, observed.now)?);
+        Some(Pause { status, since })
+    }));
+    let mut keys = BTreeSet::new();
+    let mut failed_stacks = BTreeSet::new();
+    for problem in all.iter() {
+        keys.insert(problem.key.clone());
+        if matches!(problem.kind, ProblemKind::DeploymentFailed | ProblemKind::UpdatePaused) {
+            failed_stacks.insert(problem.stack.clone());
+        }
+    }
+    // The effects of a failed command are listed at once.
     all.retain(|problem| {
-        let is_symptom =
-            matches!(problem.kind, RouteFailing | ShortOfTasks | CrashLoop | Unhealthy | NotReady);
-        if !is_symptom || failed_stacks.contains(&problem.stack) {
-            return true;
-        }
-        let Some(service) = view.service_by_name(&problem.object) else { return true };
-        // An update stops the only task first. If the next one fails or is late, the service has a problem.
-        let is_restarting = service.is_updating()
-            && !serves(view, service)
-            && !keys.contains(&service_key(&problem.object));
-        if problem.kind == RouteFailing && is_restarting {
-            return false;
-        }
-        !paused.iter().any(|(status, paused_at)| {
-            let is_older = problem.since.is_some_and(|since| since < observed.wall(*paused_at));
-            !is_older && is_explained_by(view, service, problem.kind, status)
-        })
+        failed_stacks.contains(&problem.stack) || !is_expected(view, problem, &pauses, &keys)
     });
+}
+
+/// A volume whose tasks a command has stopped.
+struct Pause<'v> {
+    status: &'v VolumeStatus,
+    /// When the tasks were stopped, by the wall clock.
+    since: Timestamp,
+}
+
+/// Whether the problem is only the symptom of an update or of a pause. `keys` are those of all problems.
+fn is_expected(
+    view: &Snapshot,
+    problem: &Problem,
+    pauses: &[Pause<'_>],
+    keys: &BTreeSet<String>,
+) -> bool {
+    use ProblemKind::{CrashLoop, NotReady, RouteFailing, ShortOfTasks, Unhealthy};
+    if !matches!(problem.kind, RouteFailing | ShortOfTasks | CrashLoop | Unhealthy | NotReady) {
+        return false;
+    }
+    let Some(service) = view.service_by_name(&problem.object) else { return false };
+    // An update stops the only task first. If the next one fails or is late, the service has a problem.
+    let is_restarting = service.is_updating()
+        && !serves(view, service)
+        && !keys.contains(&service_key(&problem.object));
+    if problem.kind == RouteFailing && is_restarting {
+        return true;
+    }
+    pauses.iter().any(|pause| {
+        let began_earlier = problem.since.is_some_and(|since| since < pause.since);
+        !began_earlier && is_explained_by(view, service, problem.kind, pause.status)
+    })
 }
 
 /// Whether stopping the volume's tasks gives the service a problem of this kind.
@@ -150,11 +178,12 @@ fn is_explained_by(
     status: &VolumeStatus,
 ) -> bool {
     let mounts = |service: &Service| status.services.contains(&service.spec.annotations.name);
-    // A task that fails on the restored data is a failure of the command.
+    // The service's routes fail while its tasks are stopped. But a task that fails on the restored data is a
+    // failure of the command.
     if mounts(service) {
         return kind == ProblemKind::RouteFailing;
     }
-    // Many compose files omit `depends_on`.
+    // Many compose files omit `depends_on`, so any service of the stack may need the volume.
     let stack = service.spec.annotations.stack();
     if !stack.is_empty() && stack == status.volume.stack {
         return true;

@@ -18,6 +18,7 @@ use crate::volumes::failover::{blocker, few_managers};
 use crate::volumes::fails_over_by_itself;
 use crate::{VolumeState, VolumeStatus};
 
+/// The warnings about the volume's past and future automatic failovers.
 pub(super) fn problems(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
     let lost = volume.activity.old_copies.iter().filter_map(|old| lost_writes(view, status, old));
@@ -32,7 +33,12 @@ pub(super) fn with_outlook(
     now: ClusterTime,
     mut problem: Problem,
 ) -> Problem {
-    if !volume.node.is_some_and(|it| view.is_down(it)) || accepted_loss(view, volume).is_none() {
+    let is_node_down = volume.node.is_some_and(|node| view.is_down(node));
+    if !is_node_down {
+        return problem;
+    }
+    // The user has not asked for automatic failover.
+    if accepted_loss(view, volume).is_none() {
         return problem;
     }
     if fails_over_by_itself(view, volume, now) {
@@ -45,13 +51,15 @@ pub(super) fn with_outlook(
     problem
 }
 
-/// Lasts until the old copy or its node is removed. The node itself removes a copy without such writes.
+/// The problem that an automatic failover has left writes in the `old` copy. It lasts until that copy or its
+/// node is removed. The node itself removes a copy without such writes.
 fn lost_writes(view: &Snapshot, status: &VolumeStatus, old: &OldCopy) -> Option<Problem> {
     let volume = &*status.volume;
     let lost = old.lost_writes?;
     let node = view.node(&lost.node)?;
-    let copy =
-        &node.volumes.iter().find(|it| volume.old_copy(&it.name, it.mark) == Some(old))?.name;
+    let reported =
+        node.volumes.iter().find(|copy| volume.old_copy(&copy.name, copy.mark) == Some(old))?;
+    let copy = &reported.name;
     let host = node.reference(view.namesakes(node));
     let text = format!(
         "volume {} has failed over automatically: any writes {} are only in the old copy {copy} on {host}",
@@ -82,20 +90,25 @@ fn rescue_fork(view: &Snapshot, status: &VolumeStatus, old: &OldCopy) -> Option<
     if stack.is_empty() || view.fork_of(stack).is_some() {
         return None;
     }
-    let id = status.volume.old_copy_id(old)?;
-    let id = short_id(id.as_str());
+    let copy_id = status.volume.old_copy_id(old)?;
+    let id = short_id(copy_id.as_str());
     let prefix = format!("{stack}_");
     let services = status.services.iter().filter_map(|name| name.strip_prefix(&prefix));
     // The stack's other volumes may have no snapshot from that time.
-    let fork = format!("swarm up -p rescue-{id} --data-from {stack} --snapshot {id} --partial");
-    Some(services.fold(fork, |command, service| format!("{command} {service}")))
+    let mut command =
+        format!("swarm up -p rescue-{id} --data-from {stack} --snapshot {id} --partial");
+    for service in services {
+        command += &format!(" {service}");
+    }
+    Some(command)
 }
 
-/// Too few managers are a problem of their own, which neither ends nor begins again with an outage.
+/// What would prevent an automatic failover of the volume. Too few managers are a problem of their own, which
+/// neither ends nor begins again with an outage.
 fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
-    let is_expected = volume.policy().auto_failover.is_some() && !view.is_single_host();
-    if !is_expected || status.services.is_empty() || view.is_drill() {
+    let wants_failover = volume.policy().auto_failover.is_some() && !status.services.is_empty();
+    if !wants_failover || view.is_single_host() || view.is_drill() {
         return Vec::new();
     }
     let problem = |suffix: &str, why: FailoverFault| {
@@ -105,25 +118,31 @@ fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Prob
         of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "").with_fault(&fault)
     };
     let mut all = Vec::new();
+    // During an outage, `with_outlook` names the obstacle. One that the next standby round removes is normal.
     if status.state == VolumeState::Ready
         && let Some(why) = blocker(view, volume, now)
         && !expected::is_blocker(view, volume, &why, now)
     {
         all.push(Problem { cause: standby_cause(view, volume), ..problem("no_failover", why) });
     }
+    // Right after the second node has joined, more managers may still follow.
     if !expected::has_just_grown(view, now) {
         all.extend(few_managers(view).map(|why| problem("few_managers", why)));
     }
     all
 }
 
-/// The watchdog kills a task whose daemon stays stopped, and no agent reports that.
+/// A fault for the first task whose node's daemon has been stopped for longer than the task's lease. The
+/// watchdog kills such a task, and no agent reports that.
 pub(super) fn ended_lease(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<Problem> {
     let tasks = view.tasks_of_service(&service.id);
     tasks.filter(|it| it.wanted() && it.may_run() && !view.is_lost(it)).find_map(|task| {
         let lease = task.lease()?;
         let node = view.node(&task.node?)?;
-        node.status.stopped_at.filter(|at| now.since(*at) >= lease)?;
+        let stopped_for = now.since(node.status.stopped_at?);
+        if stopped_for < lease {
+            return None;
+        }
         let host = hostname(node);
         let text = format!(
             "task {} has stopped at the end of its lease, because the daemon of {host} is stopped",

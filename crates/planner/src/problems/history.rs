@@ -21,12 +21,14 @@ pub(super) fn problems(
     mounted.filter_map(|it| problem(view, &it.volume, histories.get(&it.volume.id)?)).collect()
 }
 
+/// A fault if the volume's history gets no snapshots, or a warning for its other faults.
 fn problem(view: &Snapshot, volume: &Volume, history: &HistoryStatus) -> Option<Problem> {
     let faults = Vec::from_iter(history.faults().cloned());
     let problem = volumes::failed(volume, ProblemKind::History, &faults)?;
     let group = VolumeGroup::of(view, volume);
     let severity = match history.stalled {
         Some(ProtectionFault::HistoryAwaitsConversion { .. }) => {
+            // The conversion, or other work that it must wait for, is under way.
             if group.volumes.iter().any(|it| it.operation().is_some()) {
                 return None;
             }
@@ -35,18 +37,21 @@ fn problem(view: &Snapshot, volume: &Volume, history: &HistoryStatus) -> Option<
         Some(_) => Severity::Fault,
         None => Severity::Warning,
     };
-    let cause = volume.node.and_then(|node| nodes::cause(view, node));
-    let cause = cause.or_else(|| pools::cause_of(view, volume));
-    Some(Problem { severity, cause: cause.or_else(|| group_cause(&group, history)), ..problem })
+    let cause = volume
+        .node
+        .and_then(|node| nodes::cause(view, node))
+        .or_else(|| pools::cause_of(view, volume))
+        .or_else(|| group_cause(&group, history));
+    Some(Problem { severity, cause, ..problem })
 }
 
-/// A group fails as a whole, so it is one incident. A standby label reports a failed conversion too.
+/// The key of the problem that stands for the group. A group fails as a whole, so it is one incident.
 fn group_cause(group: &VolumeGroup<'_>, history: &HistoryStatus) -> Option<String> {
-    let replicated = group.volumes.iter().find(|it| it.policy().standby.is_some());
-    Some(match (&history.stalled, replicated) {
-        (Some(ProtectionFault::HistoryNotConverted { .. }), Some(volume)) => {
-            volumes::failure_key(volume, ProblemKind::Standby)
-        }
-        _ => volumes::failure_key(group.volumes.first()?, ProblemKind::History),
-    })
+    // A volume with a standby label reports the same failed conversion.
+    if matches!(history.stalled, Some(ProtectionFault::HistoryNotConverted { .. }))
+        && let Some(replicated) = group.volumes.iter().find(|it| it.policy().standby.is_some())
+    {
+        return Some(volumes::failure_key(replicated, ProblemKind::Standby));
+    }
+    Some(volumes::failure_key(group.volumes.first()?, ProblemKind::History))
 }

@@ -9,13 +9,15 @@ use super::wording::{in_words, paused_by, service_fault, without_output};
 use crate::deployment::jobs::cancellation;
 use crate::orchestrate::dependencies::unmet_dependency;
 
+/// At most two problems for each job: its last run has failed, and its next run is overdue.
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     let wall = observed.wall_now();
     let mut all = Vec::new();
-    // The user of `swarm run --like` has seen the result.
-    for job in
-        view.services().filter(|it| it.job.is_some() && !it.is_attached() && !it.is_stopped())
-    {
+    for job in view.services().filter(|service| service.job.is_some()) {
+        // The user of `swarm run --like` has seen the result, and a stopped job isn't meant to run.
+        if job.is_attached() || job.is_stopped() {
+            continue;
+        }
         all.extend(failed(view, job, wall));
         let overdue = paused(job).or_else(|| unplaced(view, job)).or_else(|| hanging(job, wall));
         all.extend(overdue.map(|it| Problem { key: format!("{}/overdue", it.key), ..it }));
@@ -23,12 +25,14 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
     all
 }
 
-/// A fault if the job has a schedule. Otherwise a command has reported the problem.
+/// A problem of the job: a fault if it has a schedule. Otherwise a warning, because a command has already
+/// reported the problem.
 fn of_job(job: &Service, kind: ProblemKind, text: &str, advice: String) -> Problem {
     let severity = if job.spec.is_scheduled() { Severity::Fault } else { Severity::Warning };
     Problem { severity, advice: advice.into(), ..service_fault(job, kind, text) }
 }
 
+/// The problem that the job's last run did not succeed. `wall` is the current time.
 fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
     let status = job.job?;
     let run = status.last_run.filter(|run| run.failures > 0)?;
@@ -38,20 +42,24 @@ fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
     if run.failures > 1 {
         text += &format!(" ({} in a row)", run.failures);
     }
-    if run.succeeded_at != Timestamp::default() {
+    let has_ever_succeeded = run.succeeded_at != Timestamp::default();
+    if has_ever_succeeded {
         text += &format!("; the last success was {} ago", in_words(wall.since(run.succeeded_at)));
     }
-    let schedule = job.active_schedule();
-    let next = schedule.and_then(|it| Some(it.local(it.next_run(&status, wall)?)));
-    text.extend(next.map(|next| format!("; next run: {next}")));
+    if let Some(schedule) = job.active_schedule()
+        && let Some(next) = schedule.next_run(&status, wall)
+    {
+        text += &format!("; next run: {}", schedule.local(next));
+    }
     let advice = format!(
         "see `swarm service ps {name}` and `swarm service logs {name}`, then run `swarm service run {name}`"
     );
-    let tasks = view.tasks_of_service(&job.id).filter(|it| it.has_failed());
-    let last = tasks.max_by_key(|it| it.status.applied_at).and_then(|it| it.status.fault.as_ref());
+    let failed_tasks = view.tasks_of_service(&job.id).filter(|task| task.has_failed());
+    let last_failed = failed_tasks.max_by_key(|task| task.status.applied_at);
+    let fault = last_failed.and_then(|task| task.status.fault.as_ref());
     Some(Problem {
         since: Some(run.ended_at),
-        fault: last.map(without_output),
+        fault: fault.map(without_output),
         ..of_job(job, ProblemKind::JobFailed, &text, advice)
     })
 }
@@ -69,13 +77,17 @@ fn paused(job: &Service) -> Option<Problem> {
     Some(Problem { fault, ..of_job(job, ProblemKind::JobOverdue, &text, advice) })
 }
 
-/// No task of the present run has a node. With some tasks under way, the others only wait for capacity.
+/// The problem that the scheduler finds no node for any task of the current run.
 fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
     let tasks = || view.tasks_of_service(&job.id).filter(|task| task.wanted());
     let task =
         tasks().find(|it| it.status.state < TaskState::Assigned && it.status.fault.is_some())?;
-    let is_held = unmet_dependency(view, job).is_some() || cancellation(view, job).is_some();
-    if is_held || tasks().any(|task| task.may_run() && !view.is_lost(task)) {
+    // The run waits for a dependency, or a rollback has cancelled it.
+    if unmet_dependency(view, job).is_some() || cancellation(view, job).is_some() {
+        return None;
+    }
+    // With some tasks under way, the others only wait for capacity.
+    if tasks().any(|task| task.may_run() && !view.is_lost(task)) {
         return None;
     }
     let name = &job.spec.annotations.name;
@@ -88,8 +100,16 @@ fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
 
 /// A run lasts so long that later runs are skipped.
 fn hanging(job: &Service, wall: Timestamp) -> Option<Problem> {
-    let status = job.job.filter(|it| it.outcome().is_none() && it.skipped > 0)?;
-    let started = status.started_at().filter(|started| *started < status.last_missed)?;
+    let status = job.job?;
+    let is_running = status.outcome().is_none();
+    if !is_running || status.skipped == 0 {
+        return None;
+    }
+    let started = status.started_at()?;
+    // The runs were skipped before this one began.
+    if status.last_missed <= started {
+        return None;
+    }
     let name = &job.spec.annotations.name;
     let ago = in_words(wall.since(started));
     let text = format!("job {name} skips runs: the run that started {ago} ago has not finished");

@@ -15,26 +15,30 @@ use crate::volumes::folders::check_move;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::members_by_node;
 
+/// The warnings about the members of all services.
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
-    let all = view.services().filter_map(|service| {
-        let over = exhausted(view, service, observed.now)?;
-        let name = &service.spec.annotations.name;
-        let text = format!("{over}: updates, drains, moves and backups of the other members wait");
-        let fault = service_fault(service, ProblemKind::DisruptionBudget, &text);
-        let of_node = over.nodes.iter().find_map(|node| nodes::cause(view, *node));
-        Some(Problem {
-            key: key(name),
-            severity: Severity::Warning,
-            advice: format!("bring the member back or replace it; see `swarm service ps {name}`")
-                .into(),
-            cause: of_node.or_else(|| Some(fault.key.clone())),
-            ..fault
-        })
-    });
-    all.chain(view.services().filter_map(|it| crowded(view, it))).collect()
+    let used_up = view.services().filter_map(|service| used_up_budget(view, observed, service));
+    used_up.chain(view.services().filter_map(|service| crowded(view, service))).collect()
 }
 
-/// A node has more members than the service can spare, and a node without a member could take one.
+/// A warning if the service cannot spare another member.
+fn used_up_budget(view: &Snapshot, observed: &Observations, service: &Service) -> Option<Problem> {
+    let over = exhausted(view, service, observed.now)?;
+    let name = &service.spec.annotations.name;
+    let text = format!("{over}: updates, drains, moves and backups of the other members wait");
+    let fault = service_fault(service, ProblemKind::DisruptionBudget, &text);
+    let node_cause = over.nodes.iter().find_map(|node| nodes::cause(view, *node));
+    Some(Problem {
+        key: key(name),
+        severity: Severity::Warning,
+        advice: format!("bring the member back or replace it; see `swarm service ps {name}`")
+            .into(),
+        cause: node_cause.or_else(|| Some(fault.key.clone())),
+        ..fault
+    })
+}
+
+/// A warning if a node has more members than the service can spare, and a node without a member could take one.
 fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
     let homes = members_by_node(view, service);
     let count = service.spec.member_count();
@@ -48,20 +52,23 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
     }
     let is_ready = |slot: u64| tasks(slot).any(|it| it.passes_readiness());
     // Spare the member that takes the connections, if another one can move.
-    let &(_, volume) = members.iter().max_by_key(|(slot, _)| (!is_ready(*slot), *slot))?;
+    let &(_, volume) = members.iter().max_by_key(|&&(slot, _)| {
+        let is_standing_by = !is_ready(slot);
+        (is_standing_by, slot)
+    })?;
     let group = VolumeGroup::of(view, volume).services;
     // Members that share a volume can only move together.
     if group.iter().any(|(user, slots)| user.id == service.id && *slots > 1) {
         return None;
     }
-    let is_free = |node: &Node| {
+    let can_take_member = |node: &Node| {
         // Only a node without a member is suggested.
         if homes.contains_key(&node.id) {
             return false;
         }
         node.peer_addr().is_some() && check_move(view, &group, node.id).is_ok()
     };
-    let target = view.node(&best_node_for(view, &group, is_free)?)?;
+    let target = view.node(&best_node_for(view, &group, can_take_member)?)?;
     let host = target.reference(view.namesakes(target));
     let text = format!(
         "service {} stops if {} is lost: that node has {} of its {count} members",
@@ -78,6 +85,7 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
     })
 }
 
+/// Key of the problem that the service's budget is used up.
 fn key(service: &str) -> String {
     format!("{}/budget", service_key(service))
 }
@@ -92,20 +100,19 @@ pub(super) fn explain_delay(
 ) -> Problem {
     let name = volume.name();
     let activity = &volume.activity;
-    let (kind, remedy) = match problem.kind {
+    let (kind, extra_advice) = match problem.kind {
         ProblemKind::Backup => {
             (OperationKind::Backup, format!(", or run `swarm volume backup --force {name}`"))
         }
         ProblemKind::Standby => (OperationKind::Standby, String::new()),
         _ => return problem,
     };
-    let has_failed = !activity.damaged_snapshot.is_empty()
-        || [kind, OperationKind::Check, OperationKind::Convert]
-            .into_iter()
-            .filter_map(|it| activity.outcome(it))
-            .any(|it| it.fault.is_some());
+    let is_damaged = !activity.damaged_snapshot.is_empty();
+    let has_failed = [kind, OperationKind::Check, OperationKind::Convert]
+        .into_iter()
+        .any(|operation| activity.outcome(operation).is_some_and(|last| last.fault.is_some()));
     // The copy is not merely late, or the problem already has a cause.
-    if has_failed || problem.cause.is_some() {
+    if is_damaged || has_failed || problem.cause.is_some() {
         return problem;
     }
     let group_size = VolumeGroup::of(view, volume).volumes.len();
@@ -114,7 +121,7 @@ pub(super) fn explain_delay(
     };
     Problem {
         text: format!("{}; {}", problem.text, over.status()),
-        advice: format!("bring the member back or replace it{remedy}").into(),
+        advice: format!("bring the member back or replace it{extra_advice}").into(),
         cause: Some(key(&service.spec.annotations.name)),
         ..problem
     }

@@ -14,20 +14,27 @@ use super::wording::service_fault;
 const FREE_MEMORY: &str =
     "find the largest tasks with `swarm stats`, then limit or move them, or add memory";
 
-/// Returns at most one problem for each service.
+/// Warnings for nodes that are short of memory, and for killed processes: at most one for each service.
 pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
-    let mut all = BTreeMap::new();
+    let mut by_key = BTreeMap::new();
     for node in view.nodes().filter(|it| it.status.state == NodeState::Ready) {
         let host = &node.description.host;
-        let pressure = host.has_memory_pressure.then(|| {
-            of_node(node, "/memory", ProblemKind::Memory, " is short of memory", FREE_MEMORY)
-        });
-        let kills = host.oom_kills.iter().filter_map(|kill| killed(view, node, *kill));
-        all.extend(kills.chain(pressure).map(|it| (it.key.clone(), it)));
+        for kill in &host.oom_kills {
+            if let Some(problem) = killed(view, node, *kill) {
+                by_key.insert(problem.key.clone(), problem);
+            }
+        }
+        if host.has_memory_pressure {
+            let problem =
+                of_node(node, "/memory", ProblemKind::Memory, " is short of memory", FREE_MEMORY);
+            by_key.insert(problem.key.clone(), problem);
+        }
     }
-    all.into_values().map(|it| Problem { severity: Severity::Warning, ..it }).collect()
+    by_key.into_values().map(|it| Problem { severity: Severity::Warning, ..it }).collect()
 }
 
+/// The problem that the kernel has killed a process. It is the service's problem, or the node's for a container
+/// without a service.
 fn killed(view: &Snapshot, node: &Node, kill: OomKill) -> Option<Problem> {
     let (why, advice) = match kill.cause {
         OomCause::Limit => ("it had reached its memory limit", "raise the limit"),
@@ -39,7 +46,11 @@ fn killed(view: &Snapshot, node: &Node, kill: OomKill) -> Option<Problem> {
         return Some(of_node(node, &format!("/oom/{id}"), ProblemKind::Memory, &text, advice));
     };
     // A node may lie about the tasks of other nodes.
-    if task.node != Some(node.id) || task.status.state != TaskState::Running {
+    if task.node != Some(node.id) {
+        return None;
+    }
+    // A task that has ended shows the reason itself.
+    if task.status.state != TaskState::Running {
         return None;
     }
     let service = view.service(&task.service()?)?;

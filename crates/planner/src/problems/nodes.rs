@@ -46,6 +46,7 @@ const fn is_full_disk(fault: &HostFault) -> bool {
     matches!(fault, HostFault::DiskFull { .. })
 }
 
+/// The problems of all nodes. A node that is not ready has only that problem.
 pub(super) fn problems(
     view: &Snapshot,
     observed: &Observations,
@@ -58,9 +59,9 @@ pub(super) fn problems(
     }
     for node in view.nodes().map(Arc::as_ref) {
         if node.status.state != NodeState::Ready {
-            // The node's description is stale.
-            let volumes = by_node.remove(&Some(node.id)).unwrap_or_default();
-            all.push(down(view, observed, node, &volumes));
+            let own_volumes = by_node.remove(&Some(node.id)).unwrap_or_default();
+            all.push(down(view, observed, node, &own_volumes));
+            // The other checks read the node's description, which is stale.
             continue;
         }
         all.extend(unreachable(node, observed));
@@ -78,7 +79,7 @@ pub(super) fn problems(
     all
 }
 
-/// `text` follows the words `node NAME`.
+/// A fault of the node. `suffix` extends the node's [`key`], and `text` follows the words `node NAME`.
 pub(super) fn of_node(
     node: &Node,
     suffix: &str,
@@ -94,11 +95,12 @@ pub(super) fn of_node(
     Problem { node: Some(node.id), advice: advice.into(), ..fault }
 }
 
+/// As [`of_node`], with the text and the advice of a fault that the node has reported.
 fn of_reported(node: &Node, suffix: &str, kind: ProblemKind, fault: Fault) -> Problem {
     of_node(node, suffix, kind, &format!(": {fault}"), "").with_fault(fault)
 }
 
-/// `volumes` are those whose data is on the node.
+/// The problem of a node that is not ready. `volumes` are those whose data is on the node.
 fn down(
     view: &Snapshot,
     observed: &Observations,
@@ -123,31 +125,28 @@ fn down(
     Problem { since, fault, advice, ..of_node(node, "", ProblemKind::NodeDown, &text, "") }
 }
 
+/// What to do about a node that is not ready, least destructive first.
 fn down_advice(
     view: &Snapshot,
     observed: &Observations,
     node: &Node,
     volumes: &[&VolumeStatus],
 ) -> Advice {
-    let is_failing_over = |status: &&VolumeStatus| is_pending(view, &status.volume, observed.now);
-    let needs_reset = |status: &&VolumeStatus| {
-        !status.services.is_empty() && !is_failing_over(status) && is_stranded(view, &status.volume)
-    };
-    let stranded = volumes.iter().copied().filter(needs_reset).take(MAX_RESETS);
-    let resets = Vec::from_iter(stranded.map(|status| forced_reset(view, &status.volume)));
+    let resets = forced_resets(view, observed, volumes);
     let comeback = comeback(view, observed, node);
     // A forced failover would not wait for the lease, and a removal would prevent the automatic one.
-    if volumes.iter().any(is_failing_over) {
+    if volumes.iter().any(|status| is_pending(view, &status.volume, observed.now)) {
         if resets.is_empty() {
             return "wait for the automatic failover".into();
         }
-        let comeback = format!("{comeback}; only some of its volumes fail over automatically");
-        return Advice::of([Remedy::harmless(comeback)].into_iter().chain(resets));
+        let action = format!("{comeback}; only some of its volumes fail over automatically");
+        return Advice::of([Remedy::harmless(action)].into_iter().chain(resets));
     }
     let mut remedies = vec![Remedy::harmless(comeback)];
-    remedies.extend(recovery(view, node));
-    // A removal would leave the services of its volumes down, so it comes after they have left.
-    if remedies.len() == 1 && resets.is_empty() {
+    // A removal would leave the services of its volumes down, so it is only advised after they have left.
+    if let Some(recovery) = recovery(view, node) {
+        remedies.push(recovery);
+    } else if resets.is_empty() {
         remedies.push(removal(view, node, volumes));
     }
     // A node that isn't down may only be restarting.
@@ -157,6 +156,19 @@ fn down_advice(
     Advice::of(remedies)
 }
 
+/// A reset for each stranded volume that a service needs, and that will not fail over automatically.
+fn forced_resets(
+    view: &Snapshot,
+    observed: &Observations,
+    volumes: &[&VolumeStatus],
+) -> Vec<Remedy> {
+    let mounted = volumes.iter().filter(|status| !status.services.is_empty());
+    let stranded = mounted.filter(|status| {
+        !is_pending(view, &status.volume, observed.now) && is_stranded(view, &status.volume)
+    });
+    stranded.take(MAX_RESETS).map(|status| forced_reset(view, &status.volume)).collect()
+}
+
 /// How to get the node back, with all its data.
 fn comeback(view: &Snapshot, observed: &Observations, node: &Node) -> String {
     let has_expired = expired_for(node, observed).is_some_and(|age| age > EXPIRED_CERT_GRACE);
@@ -164,10 +176,13 @@ fn comeback(view: &Snapshot, observed: &Observations, node: &Node) -> String {
     if has_expired && !node.is_manager() {
         return renewal(node);
     }
-    let if_moved = new_address(view, node).map(|it| format!("; {it}")).unwrap_or_default();
-    revival(node) + &if_moved
+    match new_address(view, node) {
+        Some(if_moved) => format!("{}; {if_moved}", revival(node)),
+        None => revival(node),
+    }
 }
 
+/// How to bring the node's volumes back without the node; `None` if there is no such advice.
 fn recovery(view: &Snapshot, node: &Node) -> Option<Remedy> {
     let action = recovery_advice(view, node.id)?;
     Some(Remedy::losing(Loss::RecentWrites, action, "loses the writes that only this host has"))
@@ -201,21 +216,29 @@ fn revival(node: &Node) -> String {
     }
 }
 
-/// All workers lose a single manager whose address changes. Several managers tell them the new one.
+/// What to do if the worker has lost its manager because the manager's address has changed.
+///
+/// All workers lose a single manager in that way. Several managers tell them the new address.
 fn new_address(view: &Snapshot, node: &Node) -> Option<String> {
     // The node has said that it stops, so it has not lost its manager.
     if node.status.stopped_at.is_some() {
         return None;
     }
-    let mut others = view.nodes().filter(|it| it.is_manager() || it.is_up());
-    let only = others.next()?;
-    if only.id == node.id || others.next().is_some() {
+    let mut managers_or_up = view.nodes().filter(|it| it.is_manager() || it.is_up());
+    let manager = managers_or_up.next()?;
+    // The node is the manager itself.
+    if manager.id == node.id {
         return None;
     }
-    let address = only.peer_addr()?;
+    // There is a second manager, or a worker that still reaches the only one.
+    if managers_or_up.next().is_some() {
+        return None;
+    }
+    let address = manager.peer_addr()?;
     Some(format!("if the manager's address has changed, run `swarm join {address}` on the node"))
 }
 
+/// The removal of a lost node, and what it costs. `volumes` are those whose data is on the node.
 fn removal(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -> Remedy {
     let command = node.removal_command(view.namesakes(node), volumes.len());
     let action = format!("if the host is lost: `{command}`");
@@ -235,14 +258,15 @@ fn removal(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -> Remedy {
     Remedy::losing(Loss::Protection, action, cost)
 }
 
-/// A user restores a cluster because hosts are lost, so the advice omits starting them.
+/// What to do about a node that has not connected since the cluster was restored. A user restores a cluster
+/// because hosts are lost, so the advice omits starting them.
 fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -> Advice {
     let mut removal = removal(view, node, volumes);
     removal.action.insert_str(0, "it has not connected since the restore; ");
     Advice::of(recovery(view, node).into_iter().chain([removal]))
 }
 
-/// It has the key of [`down`], which it follows while the effects last.
+/// The warning that a node is back while the effects of its outage last. It takes over the key of [`down`].
 pub(super) fn recovering(node: &Node, observed: &Observations) -> Problem {
     let text = " is back, and the services that needed it are recovering";
     let problem = of_node(node, "", ProblemKind::Recovering, text, "wait a few minutes");
@@ -258,7 +282,8 @@ fn crashing(view: &Snapshot, node: &Node, container: &CrashingContainer) -> Prob
     Problem { cause: cause(view, node.id), ..problem }
 }
 
-/// A waiver is meant to end when the cluster has its nodes again.
+/// Warns of a node that waives placement constraints. That is meant to end when the cluster has its nodes
+/// again.
 fn waiver(view: &Snapshot, node: &Node) -> Option<Problem> {
     let waived = &node.spec.annotations.fields.waived_constraints;
     if waived.is_empty() {
@@ -274,20 +299,24 @@ fn waiver(view: &Snapshot, node: &Node) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, ..problem })
 }
 
-/// It has the key of [`down`], which usually follows it.
+/// The fault that the leader does not reach the node's manager. It has the key of [`down`], which usually
+/// follows it.
 fn unreachable(node: &Node, observed: &Observations) -> Option<Problem> {
-    let port = observed.unreachable.get(&node.id)?.rsplit(':').next().unwrap_or_default();
+    let address = observed.unreachable.get(&node.id)?;
+    let port = address.rsplit(':').next().unwrap_or_default();
     let text = ": the other managers do not reach its manager";
-    let advice = format!("open {port}/tcp on it; {SEE_JOURNAL}");
+    let open_port = format!("open {port}/tcp on it; {SEE_JOURNAL}");
     // Only autolock gives a manager a key of its own.
-    let advice = if node.manager_key.is_empty() {
-        advice
+    let may_be_locked = !node.manager_key.is_empty();
+    let advice = if may_be_locked {
+        format!("if it is locked, run `swarm unlock` on it; otherwise {open_port}")
     } else {
-        format!("if it is locked, run `swarm unlock` on it; otherwise {advice}")
+        open_port
     };
     Some(of_node(node, "", ProblemKind::ManagerUnreachable, text, &advice))
 }
 
+/// The host's own warnings, late network changes, and a taken host name. A full disk is left to [`disk`].
 fn reported_by_host(node: &Node, observed: &Observations) -> Vec<Problem> {
     let mut all = Vec::new();
     let mut suffixes = BTreeSet::new();
@@ -310,6 +339,7 @@ fn reported_by_host(node: &Node, observed: &Observations) -> Vec<Problem> {
     all
 }
 
+/// The warning that a published port bypasses the host's firewall.
 fn exposed(node: &Node, ExposedPort { port, protocol, is_ipv6 }: ExposedPort) -> Problem {
     let protocol = protocol.as_str();
     let (version, program) = if is_ipv6 { ("IPv6", "ip6tables") } else { ("IPv4", "iptables") };
@@ -327,30 +357,35 @@ fn exposed(node: &Node, ExposedPort { port, protocol, is_ipv6 }: ExposedPort) ->
     Problem { severity: Severity::Warning, ..problem }
 }
 
-/// A disk that fills up keeps its key, and becomes a fault.
+/// A fault for a full disk, or a warning for nearly full ones. Both have the same key.
 fn disk(node: &Node) -> Option<Problem> {
     let description = &node.description;
     if let Some(warning) = description.warnings.iter().find(|it| is_full_disk(it)) {
         return Some(of_reported(node, "/disk", ProblemKind::Disk, warning.to_fault()));
     }
-    let disks = description.host.nearly_full_disks.iter();
-    let disks: Vec<String> =
-        disks.map(|it| format!("the disk with {} is {} % full", it.dir, it.percent_used)).collect();
-    (!disks.is_empty()).then(|| {
-        let text = format!(": {}", disks.join(", and "));
-        let advice = Advice::of([
-            Remedy::harmless("`swarm image prune --all` on it"),
-            Remedy::losing(
-                Loss::OldData,
-                "`swarm volume prune` on it",
-                "deletes the anonymous volumes that nothing uses",
-            ),
-        ]);
-        let nearly_full = of_node(node, "/disk", ProblemKind::Disk, &text, "");
-        Problem { severity: Severity::Warning, advice, ..nearly_full }
-    })
+    let nearly_full = &description.host.nearly_full_disks;
+    if nearly_full.is_empty() {
+        return None;
+    }
+    let clauses = Vec::from_iter(
+        nearly_full
+            .iter()
+            .map(|disk| format!("the disk with {} is {} % full", disk.dir, disk.percent_used)),
+    );
+    let text = format!(": {}", clauses.join(", and "));
+    let advice = Advice::of([
+        Remedy::harmless("`swarm image prune --all` on it"),
+        Remedy::losing(
+            Loss::OldData,
+            "`swarm volume prune` on it",
+            "deletes the anonymous volumes that nothing uses",
+        ),
+    ]);
+    let problem = of_node(node, "/disk", ProblemKind::Disk, &text, "");
+    Some(Problem { severity: Severity::Warning, advice, ..problem })
 }
 
+/// A warning if the node is late in renewing its certificate.
 fn certificate(node: &Node, observed: &Observations) -> Option<Problem> {
     let host = &node.description.host;
     if !host.is_renewal_overdue {

@@ -19,13 +19,18 @@ const SUFFIX: &str = "/pool";
 /// Maximum number of volumes that a list names.
 const MAX_NAMED: usize = 10;
 
-/// Key of the problem of the node's pool; `None` without one. A host without btrfs is only the problem
-/// of the volumes that need it.
+/// Key of the problem of the node's pool; `None` without one.
 pub(super) fn cause(view: &Snapshot, id: NodeId) -> Option<String> {
-    let pool = view.node(&id)?.pool.as_ref().filter(|it| !it.is_healthy())?;
-    let is_absent = matches!(pool.fault, Some(CopyFault::PoolUnsupported { .. }))
-        && pool.unavailable.is_empty();
-    (!is_absent).then(|| nodes::key(id) + SUFFIX)
+    let pool = view.node(&id)?.pool.as_ref()?;
+    if pool.is_healthy() {
+        return None;
+    }
+    // A host without btrfs is only the problem of the volumes that need it, unless copies are in its pool.
+    let is_unsupported = matches!(pool.fault, Some(CopyFault::PoolUnsupported { .. }));
+    if is_unsupported && pool.unavailable.is_empty() {
+        return None;
+    }
+    Some(nodes::key(id) + SUFFIX)
 }
 
 /// As [`cause`], for the pool that has or must get the volume's current copy.
@@ -39,9 +44,10 @@ pub(super) fn cause_of(view: &Snapshot, volume: &Volume) -> Option<String> {
     cause(view, node.id)
 }
 
-/// The problem of a node that is ready.
+/// The problem of a ready node's pool: it has a fault, is full, or is short of space.
 pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
-    if cause(view, node.id).is_none() {
+    let is_broken = cause(view, node.id).is_some();
+    if !is_broken {
         return shortage(view, node);
     }
     let pool = node.pool.as_ref()?;
@@ -64,15 +70,15 @@ pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
         node.reference(view.namesakes(node))
     );
     let problem = nodes::of_node(node, SUFFIX, ProblemKind::Disk, &text, &advice);
-    Some(match &pool.fault {
-        Some(fault) => problem.with_fault(fault),
-        None => {
-            Problem { cause: nodes::cause(view, node.id), ..space::explain(view, node, problem) }
-        }
-    })
+    if let Some(fault) = &pool.fault {
+        return Some(problem.with_fault(fault));
+    }
+    // The pool is full, which a full disk may be the cause of.
+    Some(Problem { cause: nodes::cause(view, node.id), ..space::explain(view, node, problem) })
 }
 
-/// History gives way by itself, so a pool that is short of space needs an admin only for what was set aside.
+/// A warning for a pool that is short of space. History gives way by itself, so the pool needs an admin only
+/// for what was set aside.
 fn shortage(view: &Snapshot, node: &Node) -> Option<Problem> {
     if !space::has_large_set_aside(view, node) {
         return None;
@@ -89,6 +95,7 @@ pub(super) fn unused(view: &Snapshot, node: &Node) -> Option<Problem> {
     if pool.used < NOTABLE_LEFTOVERS {
         return None;
     }
+    // This is `None` while a volume uses the pool, or may need a copy in it.
     pool_leftovers(node, view.volumes().map(AsRef::as_ref))?;
     let text = format!(
         ": no volume uses its pool file of {}, which only keeps old snapshots and copies",

@@ -8,20 +8,23 @@ use swarm_types::{ClusterTime, Service};
 
 use super::wording::{in_words, update_warning};
 
-/// `None` for any other service.
+/// A warning if `service` is the proxy and its last update has failed.
 pub(super) fn failed_update(
     view: &Snapshot,
     service: &Service,
     now: ClusterTime,
 ) -> Option<Problem> {
-    view.proxy().filter(|it| it.id == service.id)?;
+    if view.proxy()?.id != service.id {
+        return None;
+    }
     let failed = crate::proxy::failed_update(view)?;
     let fault = match failed.cause {
         Some(RolloutFault::NewTaskFailed { cause: Some(cause), .. }) => cause.to_fault(),
         Some(cause) => cause.to_fault(),
         None => Fault::note("a new task failed"),
     };
-    let outcome = if service.spec == *failed.spec { "" } else { " and was rolled back" };
+    let was_rolled_back = service.spec != *failed.spec;
+    let outcome = if was_rolled_back { " and was rolled back" } else { "" };
     let text =
         format!("the update of the proxy to {} failed{outcome}: {fault}", failed.spec.image());
     let advice = format!("see `swarm service ps {NAME}`");

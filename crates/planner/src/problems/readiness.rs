@@ -17,7 +17,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
     checked.filter_map(|service| no_ready_task(view, observed, service)).collect()
 }
 
-/// A service without a running task has another problem.
+/// A fault if all running tasks have failed their readiness check for [`ELECTION_TIMEOUT`].
 fn no_ready_task(view: &Snapshot, observed: &Observations, service: &Service) -> Option<Problem> {
     let tasks = || view.tasks_of_service(&service.id);
     let running =
@@ -25,10 +25,14 @@ fn no_ready_task(view: &Snapshot, observed: &Observations, service: &Service) ->
     if !running().all(|task| task.fails_readiness()) {
         return None;
     }
+    // A service without a running task has another problem.
     let first_start = running().filter(|task| task.wanted()).map(|task| task.ran_at).min()?;
     // An update or a scale-down may have removed the record of the last ready task.
     let earliest = first_start.max(service.meta.updated_at);
-    let since = tasks().map(|task| last_ready_at(task)).fold(earliest, Ord::max);
+    let mut since = earliest;
+    for task in tasks() {
+        since = since.max(last_ready_at(task));
+    }
     if observed.now.since(since) < ELECTION_TIMEOUT {
         return None;
     }

@@ -17,6 +17,7 @@ pub(super) fn link(all: &mut Vec<Problem>) {
     let kind = ProblemKind::ClusterBackup;
     let key = format!("cluster/{}", kind.as_str());
     match all.iter().find(|it| it.key == key) {
+        // The cluster's backups fail for a reason of their own, which doesn't explain the others.
         Some(root) if repository_fault(root).is_none() => return,
         Some(_) => {}
         None => {

@@ -11,10 +11,15 @@ use super::wording::service_fault;
 
 /// A problem for each failing route. The problem of its login or its tasks is its cause, if there is one.
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
-    let failing = view.routes().filter_map(|(service, route)| {
+    let mut all = Vec::new();
+    for (service, route) in view.routes() {
+        // The user has stopped the service, and expects the 503.
+        if service.is_turned_off() {
+            continue;
+        }
         let address = route.address();
         let name = &service.spec.annotations.name;
-        let why = observed.requests.fault(service, &address, observed.now)?;
+        let Some(why) = observed.requests.fault(service, &address, observed.now) else { continue };
         let advice = match why {
             RouteFault::RequestsTimeOut { .. } => format!(
                 "for long polls or slow pages, raise the label {RESPONSE_TIMEOUT_LABEL}; if the service \
@@ -24,14 +29,16 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
         };
         let text = format!("https://{address} of service {name} fails: {why}");
         let fault = service_fault(service, ProblemKind::RouteFailing, &text).with_fault(&why);
-        let problem = Problem {
+        let cause = match closed_route(view, service) {
+            Some(closed) => closed.key,
+            None => fault.key,
+        };
+        all.push(Problem {
             key: format!("route/{address}"),
             advice: advice.into(),
-            cause: Some(closed_route(view, service).map_or(fault.key, |it| it.key)),
+            cause: Some(cause),
             ..fault
-        };
-        // The user has stopped such a service, and expects the 503.
-        (!service.is_turned_off()).then_some(problem)
-    });
-    failing.collect()
+        });
+    }
+    all
 }

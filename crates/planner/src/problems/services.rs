@@ -3,7 +3,6 @@
 //! The tasks of a service make at most one problem. Its key stays when a shortage becomes a crash loop.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -14,7 +13,7 @@ use swarm_types::object::deployment::{
     DeploymentFailure, DeploymentState, RolloutState, rollback_arguments,
 };
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::{Deployment, Service, ServiceKind, Task, TaskState};
+use swarm_types::{ClusterTime, Deployment, Service, ServiceKind, Task, TaskState};
 
 use super::failovers::ended_lease;
 use super::observations::Observations;
@@ -60,20 +59,24 @@ pub(super) fn add_problems(
             Some(Verdict::Waits(problem)) => waiting.push(problem),
             None => {}
         }
-        let update = proxy::failed_update(view, service, observed.now);
-        all.extend(
-            update
-                .or_else(|| paused_update(view, service))
-                .or_else(|| stuck_catch_up(view, service)),
-        );
+        let update_problem = proxy::failed_update(view, service, observed.now)
+            .or_else(|| paused_update(view, service))
+            .or_else(|| stuck_catch_up(view, service));
+        all.extend(update_problem);
         all.extend(route_without_port(view, service));
         all.extend(closed_route(view, service));
     }
     let keys: BTreeSet<String> = all.iter().map(|problem| problem.key.clone()).collect();
-    all.extend(waiting.into_iter().filter(|it| it.cause.iter().any(|key| keys.contains(key))));
+    for problem in waiting {
+        // Waiting is a problem only if the awaited service has one.
+        if problem.cause.as_ref().is_some_and(|cause| keys.contains(cause)) {
+            all.push(problem);
+        }
+    }
     all.extend(view.newest_deployments().filter_map(|it| failed_deployment(view, it, &keys)));
 }
 
+/// What is wrong with the tasks of a service.
 enum Verdict {
     Problem(Problem),
     /// The service waits for another one. That is a problem if the other service has one.
@@ -84,24 +87,29 @@ enum Verdict {
 struct Review<'v> {
     view: &'v Snapshot,
     observed: &'v Observations,
-    /// For a service, a volume that its tasks cannot use now.
-    volumes: BTreeMap<&'v str, &'v VolumeStatus>,
+    /// By service name: a volume that its tasks cannot use now.
+    unusable_volumes: BTreeMap<&'v str, &'v VolumeStatus>,
 }
 
 impl<'v> Review<'v> {
     fn new(view: &'v Snapshot, observed: &'v Observations, statuses: &'v [VolumeStatus]) -> Self {
-        let mut volumes = BTreeMap::new();
-        let is_usable =
-            |it: &VolumeStatus| matches!(it.state, VolumeState::New | VolumeState::Ready);
-        for status in statuses.iter().filter(|it| !is_usable(it)) {
-            volumes.extend(status.services.iter().map(|name| (name.as_str(), status)));
+        let mut unusable_volumes = BTreeMap::new();
+        for status in statuses {
+            if matches!(status.state, VolumeState::New | VolumeState::Ready) {
+                continue;
+            }
+            for service in &status.services {
+                unusable_volumes.insert(service.as_str(), status);
+            }
         }
-        Self { view, observed, volumes }
+        Self { view, observed, unusable_volumes }
     }
 
+    /// The first thing that is wrong with the service's tasks; `None` if all is well.
     fn tasks(&self, service: &'v Service) -> Option<Verdict> {
         let slots = ServiceSlots::of(self.view, service);
         if slots.desired == 0 {
+            // A user has scaled the service to 0.
             if !service.spec.mode.is_global() {
                 return None;
             }
@@ -110,8 +118,13 @@ impl<'v> Review<'v> {
         if let Some(problem) = ended_lease(self.view, service, self.observed.now) {
             return Some(Verdict::Problem(problem));
         }
-        let problem = self.crash_loop(service, &slots).or_else(|| self.unhealthy(service, &slots));
-        problem.map(Verdict::Problem).or_else(|| self.shortage(service, &slots))
+        if let Some(problem) = self.crash_loop(service, &slots) {
+            return Some(Verdict::Problem(problem));
+        }
+        if let Some(problem) = self.unhealthy(service, &slots) {
+            return Some(Verdict::Problem(problem));
+        }
+        self.shortage(service, &slots)
     }
 
     /// A global service for which no node is suitable, ready and active.
@@ -131,36 +144,44 @@ impl<'v> Review<'v> {
         })
     }
 
+    /// The fault of the first slot that is in a crash loop.
     fn crash_loop(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Problem> {
         let now = self.observed.now;
-        let mut loops = slots.all.iter().filter_map(|it| Some((it, slots.crash_loop(it, now)?)));
-        let (slot, since) = loops.find(|(slot, _)| {
-            !slots.ready_task(slot).is_some_and(|task| has_passed_release(self.view, service, task))
+        let (slot, since) = slots.all.iter().find_map(|slot| {
+            let since = slots.crash_loop(slot, now)?;
+            let ready = slots.ready_task(slot);
+            // The crashes were before a deployment that has since found the task healthy.
+            if ready.is_some_and(|task| has_passed_release(self.view, service, task)) {
+                return None;
+            }
+            Some((slot, since))
         })?;
         let name = &service.spec.annotations.name;
         // With a short task history, the crashed tasks are gone.
-        let last = slot.tasks.iter().copied().rfind(|task| slots.rule.is_crash(task));
-        let container = last.and_then(|task| task.status.container.as_ref());
+        let last_crash = slot.tasks.iter().copied().rfind(|task| slots.rule.is_crash(task));
+        let container = last_crash.and_then(|task| task.status.container.as_ref());
         let memory =
             if container.is_some_and(|it| it.out_of_memory) { " (out of memory)" } else { "" };
         // A global service often fails on one node only, such as for a port of its host.
         let place =
             slot.node.map(|it| format!(" on {}", node_name(self.view, it))).unwrap_or_default();
-        let why = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
+        let why = last_crash.map(|task| format!(": {}", ending(task))).unwrap_or_default();
         let text = format!("service {name} is in a crash loop{place}{memory}{why}");
         let problem = Problem {
             since: Some(self.observed.wall(since)),
             advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`").into(),
-            cause: last.and_then(|task| nodes::cause(self.view, task.node?)),
+            cause: last_crash.and_then(|task| nodes::cause(self.view, task.node?)),
             ..service_fault(service, ProblemKind::CrashLoop, &text)
         };
-        Some(quoting(last.and_then(|task| task.status.fault.as_ref()), problem))
+        Some(quoting(last_crash.and_then(|task| task.status.fault.as_ref()), problem))
     }
 
+    /// The fault of the first slot with an unhealthy task. The text counts the other such slots.
     fn unhealthy(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Problem> {
         let mut tasks = slots.all.iter().filter_map(|slot| slots.unhealthy(slot));
         let task = tasks.next()?;
         let name = &service.spec.annotations.name;
+        // A task of a global service has no slot number, so it goes by its id.
         let (reference, of_service) = if task.template.global {
             (task.id.to_string(), format!(" of service {name}"))
         } else {
@@ -170,9 +191,9 @@ impl<'v> Review<'v> {
         if task.status.state != TaskState::Running {
             text += ", and has never passed its health check";
         }
-        match tasks.count() {
-            0 => {}
-            more => text += &format!(" (also {more} more)"),
+        let more = tasks.count();
+        if more > 0 {
+            text += &format!(" (also {more} more)");
         }
         let access = task.status.fault.as_ref().and_then(TaskFault::access);
         if let Some(access) = access {
@@ -196,6 +217,7 @@ impl<'v> Review<'v> {
         })
     }
 
+    /// Says why a slot has no working task; `None` if all have one, or if the wait is still normal.
     fn shortage(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Verdict> {
         let view = self.view;
         let now = self.observed.now;
@@ -225,12 +247,12 @@ impl<'v> Review<'v> {
             let problem = short(&unmet.fault.to_string(), Some(service_key(&unmet.service)))
                 .with_fault(&unmet.fault);
             // The awaited service may have been removed, and still drain.
-            let is_awaited = |it: &&Task| it.template.service_annotations.name == unmet.service;
-            let awaited = view.tasks().map(AsRef::as_ref).filter(is_awaited);
-            let is_late = is_late && granted::Drain::current(view, awaited, now).is_none();
-            return Some(if is_late { Verdict::Problem(problem) } else { Verdict::Waits(problem) });
+            if is_late && !is_draining(view, &unmet.service, now) {
+                return Some(Verdict::Problem(problem));
+            }
+            return Some(Verdict::Waits(problem));
         }
-        if let Some(status) = self.volumes.get(name.as_str()) {
+        if let Some(status) = self.unusable_volumes.get(name.as_str()) {
             // A move or a restore stops the tasks for a while, which is not a problem in itself.
             if !is_late && status.problem.is_none() {
                 return None;
@@ -242,16 +264,28 @@ impl<'v> Review<'v> {
         if !is_late && gap.obstacle.is_expected() {
             return None;
         }
-        let node = slot.tasks.iter().rev().find_map(|task| task.node);
+        let last_node = slot.tasks.iter().rev().find_map(|task| task.node);
+        let cause = last_node.and_then(|node| nodes::cause(view, node));
         let why = explain(gap.obstacle);
-        let problem = short(&why.to_string(), node.and_then(|node| nodes::cause(view, node)));
-        Some(Verdict::Problem(match TaskFault::from(why) {
-            // The problem has the code of what went wrong, and not of the restart policy's reaction.
-            TaskFault::LastTry { cause } | TaskFault::RestartsExhausted { cause } => {
-                problem.with_fault(*cause)
-            }
-            fault => problem.with_fault(&fault),
-        }))
+        let problem = short(&why.to_string(), cause);
+        Some(Verdict::Problem(with_task_fault(problem, why)))
+    }
+}
+
+/// Whether a task of the service with that name was told to stop, and still has time to do so.
+fn is_draining(view: &Snapshot, name: &str, now: ClusterTime) -> bool {
+    let is_own = |task: &&Task| task.template.service_annotations.name == name;
+    let tasks = view.tasks().map(AsRef::as_ref).filter(is_own);
+    granted::Drain::current(view, tasks, now).is_some()
+}
+
+/// Attaches the fault that says what went wrong, rather than how the restart policy has reacted to it.
+fn with_task_fault(problem: Problem, why: Fault) -> Problem {
+    match TaskFault::from(why) {
+        TaskFault::LastTry { cause } | TaskFault::RestartsExhausted { cause } => {
+            problem.with_fault(*cause)
+        }
+        fault => problem.with_fault(&fault),
     }
 }
 
@@ -266,25 +300,34 @@ fn shortage_advice(name: &str, obstacle: Obstacle<'_>) -> String {
 /// Whether a deployment has completed with this task. It has then outlived the crashes before it.
 fn has_passed_release(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let annotations = &service.spec.annotations;
-    newest(view, annotations.stack()).is_some_and(|deployment| {
-        let entry = deployment.service(&annotations.name);
-        deployment.status.state == DeploymentState::Completed
-            && entry.is_some_and(|(_, status)| status.state == RolloutState::Healthy)
-            && task.ran_at <= deployment.meta.updated_at
-    })
+    let Some(deployment) = newest(view, annotations.stack()) else { return false };
+    let Some((_, rollout)) = deployment.service(&annotations.name) else { return false };
+    deployment.status.state == DeploymentState::Completed
+        && rollout.state == RolloutState::Healthy
+        && task.ran_at <= deployment.meta.updated_at
 }
 
 /// How long the tasks of a service may take to start. The time that its dependencies were granted is added.
 fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
-    let awaited = |it: &&Service| {
-        view.service_by_name(&unmet_dependency(view, it)?.service).map(AsRef::as_ref)
-    };
+    let granted_to = |service: &Service| ServiceSlots::of(view, service).granted_start_time();
+    let mut timeout = START_TIMEOUT.saturating_add(granted_to(service));
     let mut seen = BTreeSet::from([service.id]);
-    let dependencies =
-        iter::successors(awaited(&service), awaited).take_while(|it| seen.insert(it.id));
-    let granted =
-        dependencies.chain([service]).map(|it| ServiceSlots::of(view, it).granted_start_time());
-    granted.fold(START_TIMEOUT, Duration::saturating_add)
+    let mut waiting = service;
+    while let Some(awaited) = awaited_service(view, waiting) {
+        // The dependencies form a cycle.
+        if !seen.insert(awaited.id) {
+            break;
+        }
+        timeout = timeout.saturating_add(granted_to(awaited));
+        waiting = awaited;
+    }
+    timeout
+}
+
+/// The service that this one waits for; `None` if it doesn't wait, or if that service doesn't exist.
+fn awaited_service<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v Service> {
+    let unmet = unmet_dependency(view, service)?;
+    view.service_by_name(&unmet.service).map(AsRef::as_ref)
 }
 
 /// Why a slot has no task. Only a start that takes too long is reported, so its state is the news.
@@ -297,10 +340,14 @@ fn explain(obstacle: Obstacle<'_>) -> Fault {
     Fault { cause: cause.map(Box::new), ..Fault::note(text) }
 }
 
-/// A job whose run a restore has undone has nothing to fix: the next deploy runs it again.
+/// A warning if the service's update is paused.
 fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
     let update = service.update_status()?;
-    if !service.is_paused() || is_undone(view, service) {
+    if !service.is_paused() {
+        return None;
+    }
+    // A job whose run a restore has undone has nothing to fix: the next deploy runs it again.
+    if is_undone(view, service) {
         return None;
     }
     let name = &service.spec.annotations.name;
@@ -324,13 +371,10 @@ fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
         return None;
     }
     let live = view.tasks_of_service(&service.id).filter(|it| it.wanted() && !view.is_lost(it));
-    let (node, new) = live.filter(|it| !it.is_up_to_date(service)).find_map(|old| {
-        let node = old.node?;
-        let later =
-            view.tasks_of_service_on_node(&service.id, &node).skip_while(|it| it.id != old.id);
-        let new = later.filter(|it| it.is_up_to_date(service));
-        let stuck = new.filter(|it| is_stuck(it)).max_by_key(|it| it.status.applied_at)?;
-        Some((node_name(view, node), stuck))
+    let mut outdated = live.filter(|task| !task.is_up_to_date(service));
+    let (node, new) = outdated.find_map(|old| {
+        let stuck = stuck_successor(view, service, old)?;
+        Some((node_name(view, old.node?), stuck))
     })?;
     let name = &service.spec.annotations.name;
     let text = format!("service {name} still runs an outdated task on {node}: {}", ending(new));
@@ -338,12 +382,22 @@ fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
     Some(quoting(new.status.fault.as_ref(), problem))
 }
 
+/// The latest up-to-date task that followed `old` on its node and is stuck.
+fn stuck_successor<'v>(view: &'v Snapshot, service: &Service, old: &Task) -> Option<&'v Task> {
+    let node = old.node?;
+    let oldest_first = view.tasks_of_service_on_node(&service.id, &node);
+    let since_old = oldest_first.skip_while(|task| task.id != old.id);
+    let stuck = since_old.filter(|task| task.is_up_to_date(service) && is_stuck(task));
+    stuck.max_by_key(|task| task.status.applied_at).map(AsRef::as_ref)
+}
+
 /// True if the task has failed, or the scheduler says why it does not place it.
 fn is_stuck(task: &Task) -> bool {
     let is_unplaced = task.wanted() && task.status.state < TaskState::Assigned;
-    task.has_failed() || is_unplaced && task.status.fault.is_some()
+    task.has_failed() || (is_unplaced && task.status.fault.is_some())
 }
 
+/// A fault for the first route for which the proxy has no port to connect to.
 fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {
     let mut routes = service.spec.routes().into_iter();
     let error = routes.find_map(|route| route_status::port(view, service, &route).err())?;
@@ -353,20 +407,25 @@ fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {
     Some(Problem { key: format!("{}/route", fault.key), ..fault }.with_fault(&error))
 }
 
+/// A fault if the proxy refuses all requests for the service, because their login doesn't work.
 pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem> {
     let why = match view.route_auth(&service.spec) {
         Err(closed) => closed,
-        // An auth service that lacks wanted tasks has a problem of its own.
-        Ok(auth) => {
-            let auth = view.service(&auth.service?);
-            let auth = auth.filter(|it| it.is_turned_off() && !service.is_turned_off())?;
-            let name = auth.spec.annotations.name.clone();
-            route_status::stop_fault(auth).unwrap_or(RouteFault::AuthStopped { service: name })
-        }
+        Ok(auth) => stopped_auth(view.service(&auth.service?)?, service)?,
     };
     let text = format!("the routes of service {} are closed: {why}", service.spec.annotations.name);
     let fault = service_fault(service, ProblemKind::Route, &text);
     Some(Problem { key: format!("{}/login", fault.key), ..fault }.with_fault(&why))
+}
+
+/// The fault that the `auth` service is turned off while the service behind it is not. An auth service that
+/// only lacks tasks has a problem of its own.
+fn stopped_auth(auth: &Service, protected: &Service) -> Option<RouteFault> {
+    if !auth.is_turned_off() || protected.is_turned_off() {
+        return None;
+    }
+    let name = auth.spec.annotations.name.clone();
+    Some(route_status::stop_fault(auth).unwrap_or(RouteFault::AuthStopped { service: name }))
 }
 
 /// What to do after a failed deployment.
@@ -406,7 +465,8 @@ fn deployment_advice(view: &Snapshot, deployment: &Deployment) -> Advice {
     format!("roll back with `swarm stack rollback {target}`, or deploy a fix").into()
 }
 
-/// A fault while the service that failed still has a problem. `keys` are those of the other problems.
+/// The problem of a deployment that has failed; `None` for any other. It is a fault while the failed service
+/// stays in place and has a problem, otherwise a warning. `keys` are those of the other problems.
 fn failed_deployment(
     view: &Snapshot,
     deployment: &Deployment,
@@ -422,13 +482,17 @@ fn failed_deployment(
         _ => return None,
     };
     let mut text = format!("revision {revision} of stack {stack} failed and {outcome}");
-    let failure = status.failures.first();
-    text.extend(failure.map(|it| format!(": {it}")));
-    for it in status.failures.iter().skip(1).filter(|it| it.is_of_rollback) {
-        let failure = DeploymentFailure { fault: without_output(&it.fault), ..it.clone() };
+    let first_failure = status.failures.first();
+    if let Some(failure) = first_failure {
+        text += &format!(": {failure}");
+    }
+    // The rollback may have failed too. The text may only quote the output of the first failure.
+    for later in status.failures.iter().skip(1).filter(|failure| failure.is_of_rollback) {
+        let failure = DeploymentFailure { fault: without_output(&later.fault), ..later.clone() };
         text += &format!("; {failure}");
     }
-    let cause = failure.and_then(|failure| {
+    // The failed service's own problem, or else that of its update.
+    let cause = first_failure.and_then(|failure| {
         let key = service_key(&failure.service);
         let update_key = format!("{key}/update");
         [key, update_key].into_iter().find(|key| keys.contains(key))
@@ -442,7 +506,7 @@ fn failed_deployment(
         since: Some(deployment.meta.wall_updated_at()),
         advice: deployment_advice(view, deployment),
         cause,
-        fault: failure.map(|it| it.fault.to_fault()),
+        fault: first_failure.map(|it| it.fault.to_fault()),
         ..fault(key, ProblemKind::DeploymentFailed, stack, &text)
     })
 }

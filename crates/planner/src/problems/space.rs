@@ -13,7 +13,7 @@ const MAX_ADVISED: usize = 3;
 /// A state that was set aside is a problem of its own from this fraction of the pool on.
 const NOTABLE: u64 = 20;
 
-/// Only nodes with a pool report them, and only while space is short.
+/// What holds the node's space. Only nodes with a pool report it, and only while space is short.
 fn holders(node: &Node) -> &[SpaceHolder] {
     node.pool.as_ref().map_or(&[], |it| &it.holders)
 }
@@ -24,15 +24,16 @@ pub(super) fn has_large_set_aside(view: &Snapshot, node: &Node) -> bool {
     holders(node).iter().any(|it| is_set_aside(view, node, it) && it.bytes >= size / NOTABLE)
 }
 
-/// Only the advice names volumes, because all users see the text of a node's problem.
+/// Adds what holds the node's space to the problem's text, and advises how to free it. Only the advice names
+/// volumes, because all users see the text of a node's problem.
 pub(super) fn explain(view: &Snapshot, node: &Node, problem: Problem) -> Problem {
     let all = holders(node);
     let Some(summary) = space::summary(all) else { return problem };
     let largest_set_aside = all.iter().find(|it| is_set_aside(view, node, it));
     let others = all.iter().filter(|it| Some(*it) != largest_set_aside);
-    let advised = largest_set_aside.into_iter().chain(others);
-    let advised = advised.filter_map(|it| advice(view, node, it)).take(MAX_ADVISED);
-    let advice = Advice::of(advised);
+    let by_priority = largest_set_aside.into_iter().chain(others);
+    let remedies = by_priority.filter_map(|holder| advice(view, node, holder));
+    let advice = Advice::of(remedies.take(MAX_ADVISED));
     Problem {
         text: format!("{}; the disk holds {summary}", problem.text),
         advice: if advice.is_empty() { problem.advice } else { advice },
@@ -40,21 +41,25 @@ pub(super) fn explain(view: &Snapshot, node: &Node, problem: Problem) -> Problem
     }
 }
 
+/// Whether the holder is a former state of a volume, which a restore or a failover has replaced.
 fn is_set_aside(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> bool {
     holder.kind == HolderKind::SetAside || is_old_copy(view, node, holder)
 }
 
-/// Without history, a restore or a failover leaves the former state as a copy.
+/// Whether the holder is a volume's old copy. Without history, a restore or a failover leaves the former
+/// state as such a copy.
 fn is_old_copy(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> bool {
     if holder.kind != HolderKind::Volume {
         return false;
     }
     let name = holder.volume.as_str();
-    let volume = view.volume_by_name(original(name).unwrap_or(name));
-    let Some((volume, copy)) = volume.zip(node.volume(name)) else { return false };
+    let owner = original(name).unwrap_or(name);
+    let Some(volume) = view.volume_by_name(owner) else { return false };
+    let Some(copy) = node.volume(name) else { return false };
     !volume.is_current_copy(node.id, name, copy.mark) && volume.old_copy(name, copy.mark).is_some()
 }
 
+/// How to free the space of the holder; `None` if the user need not or cannot.
 fn advice(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> Option<Remedy> {
     let size = binary_size(holder.bytes);
     let volume = &holder.volume;

@@ -13,7 +13,8 @@ use crate::volumes::fails_over_by_itself;
 use crate::volumes::group::VolumeGroup;
 use crate::{VolumeState, VolumeStatus};
 
-/// The causes in `all` must be first causes.
+/// Turns the faults that leave all services working into warnings. Each cause in `all` must already be a root
+/// cause.
 pub(super) fn downgrade(
     view: &Snapshot,
     now: ClusterTime,
@@ -22,9 +23,9 @@ pub(super) fn downgrade(
 ) {
     let outlook = Outlook::new(view, now, statuses);
     let losses = all.iter().filter(|problem| outlook.is_loss(problem));
-    let losses: BTreeSet<String> = losses.map(|problem| problem.key.clone()).collect();
+    let loss_keys: BTreeSet<String> = losses.map(|problem| problem.key.clone()).collect();
 
-    let mut harmful = BTreeSet::new();
+    let mut harmful_losses = BTreeSet::new();
     for problem in all.iter_mut().filter(|it| it.severity == Severity::Fault) {
         // A member is also away during a drain, and while it catches up after its return.
         if outlook.is_of_spare_member(problem) {
@@ -32,15 +33,15 @@ pub(super) fn downgrade(
             continue;
         }
         let root = problem.cause.as_ref().unwrap_or(&problem.key);
-        let Some(loss) = losses.get(root) else { continue };
+        let Some(loss) = loss_keys.get(root) else { continue };
         if outlook.is_harmless(problem) {
             problem.severity = Severity::Warning;
         } else {
-            harmful.insert(loss);
+            harmful_losses.insert(loss);
         }
     }
     // One harmful effect makes the loss itself a fault.
-    for problem in all.iter_mut().filter(|it| harmful.contains(&it.key)) {
+    for problem in all.iter_mut().filter(|it| harmful_losses.contains(&it.key)) {
         problem.severity = Severity::Fault;
     }
 }
@@ -102,6 +103,7 @@ impl<'v> Outlook<'v> {
         }
     }
 
+    /// Whether the service has members, and enough of them serve.
     fn has_enough_members(&self, name: &str) -> bool {
         let Some(service) = self.view.service_by_name(name) else { return false };
         service.spec.has_members() && serves(self.view, service)
@@ -130,6 +132,7 @@ impl<'v> Outlook<'v> {
         }
     }
 
+    /// Whether the service still serves, or will again after an automatic failover.
     fn survives(&self, name: &str) -> bool {
         let Some(service) = self.view.service_by_name(name) else { return false };
         serves(self.view, service) || self.returning.contains(&service.id)
@@ -147,14 +150,15 @@ impl<'v> Outlook<'v> {
     }
 }
 
-/// The last report of a node whose daemon is stopped proves nothing.
+/// Whether the service has as many healthy tasks as it needs to serve.
 pub(super) fn serves(view: &Snapshot, service: &Service) -> bool {
-    let reports = |id| {
-        view.node(&id)
-            .is_some_and(|it| matches!(it.status.state, NodeState::Ready | NodeState::Unknown))
-    };
-    let healthy = view
-        .tasks_of_service(&service.id)
-        .filter(|it| it.status.is_healthy() && it.node.is_some_and(reports));
+    let healthy = view.tasks_of_service(&service.id).filter(|task| {
+        if !task.status.is_healthy() {
+            return false;
+        }
+        // The last report of a node whose daemon is stopped proves nothing.
+        let node = task.node.and_then(|id| view.node(&id));
+        node.is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
+    });
     healthy.count() as u64 >= service.spec.min_serving_tasks()
 }

@@ -34,7 +34,8 @@ struct StackData<'v> {
     places: BTreeSet<String>,
 }
 
-/// One warning for each stack, and for each volume without a stack. A fork is a disposable copy.
+/// One warning for each stack with unprotected data, for each such volume without a stack, and for each
+/// [`ephemeral`] path.
 pub(super) fn problems(
     view: &Snapshot,
     observed: &Observations,
@@ -51,45 +52,59 @@ pub(super) fn problems(
             stacks.entry(spec.annotations.stack()).or_default().places.insert(place);
         }
     }
-    let alone = stacks.remove("").unwrap_or_default().volumes;
-    stacks.retain(|stack, _| view.fork_of(stack).is_none());
-    let all = stacks.iter().map(|(stack, data)| of_stack(view, stack, data, now));
-    let all = all.chain(alone.into_iter().map(|it| of_volume(view, it, now)));
-    let all = all.chain(ephemeral(view, statuses));
-    all.map(|it| Problem { severity: Severity::Warning, ..it }).collect()
+    // The empty name holds what belongs to no stack. Of that, only volumes are reported.
+    let stackless_volumes = stacks.remove("").unwrap_or_default().volumes;
+    let mut all = Vec::new();
+    for (stack, data) in &stacks {
+        // A fork is a disposable copy.
+        if view.fork_of(stack).is_none() {
+            all.push(of_stack(view, stack, data, now));
+        }
+    }
+    all.extend(stackless_volumes.into_iter().map(|volume| of_volume(view, volume, now)));
+    all.extend(ephemeral(view, statuses));
+    all.into_iter().map(|problem| Problem { severity: Severity::Warning, ..problem }).collect()
 }
 
-/// The schedule of any volume saves its whole group. A drill saves nothing.
+/// Whether the user should give this volume a backup schedule. Never in a drill, which saves nothing.
 fn needs_schedule(view: &Snapshot, status: &VolumeStatus) -> bool {
     if view.is_drill() || !status.lacks_schedule() {
         return false;
     }
     let volume = &*status.volume;
     let group = VolumeGroup::of(view, volume).volumes;
-    // Many images declare a `VOLUME` that they never use. And a named volume is the better place for the label.
-    if is_automatic(volume) && (is_empty(view, volume) || group.iter().any(|it| !is_automatic(it)))
-    {
+    // Many images declare a `VOLUME` that they never use.
+    if is_automatic(volume) && is_empty(view, volume) {
         return false;
     }
+    // A named volume of the group is the better place for the label.
+    if is_automatic(volume) && group.iter().any(|other| !is_automatic(other)) {
+        return false;
+    }
+    // The schedule of any volume saves its whole group.
     group.iter().all(|it| it.policy().schedule.is_none())
 }
 
 /// One warning for each ephemeral path that a user may believe to be safe: its service also has a volume, or
 /// its stack has scheduled backups.
 fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
-    let mut found = BTreeMap::new();
-    let mut scheduled_stacks = BTreeSet::new();
+    // Each path is listed under the first volume that makes it look safe.
+    let mut volume_by_path = BTreeMap::new();
+    let mut searched_stacks = BTreeSet::new();
     for volume in statuses.iter().map(|it| &*it.volume) {
         let stack = volume.stack.as_str();
+        let has_stack = !stack.is_empty();
         let mut users = users_of(view, volume.name(), volume.slot);
-        users.retain(|it| stack.is_empty() || it.spec.annotations.stack() == stack);
-        let mut all = Ephemeral::of(view, users);
-        if volume.policy().schedule.is_some() && !stack.is_empty() && scheduled_stacks.insert(stack)
-        {
-            all.extend(Ephemeral::in_stack(view, stack));
+        if has_stack {
+            users.retain(|user| user.spec.annotations.stack() == stack);
         }
-        for data in all {
-            found.entry(data).or_insert(volume);
+        let mut paths = Ephemeral::of(view, users);
+        // The stack's first volume with a schedule adds the paths of all services in the stack.
+        if has_stack && volume.policy().schedule.is_some() && searched_stacks.insert(stack) {
+            paths.extend(Ephemeral::in_stack(view, stack));
+        }
+        for path in paths {
+            volume_by_path.entry(path).or_insert(volume);
         }
     }
     let problem = |(data, volume): (Ephemeral, &Volume)| {
@@ -98,15 +113,22 @@ fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
         let text = format!("no backup contains {data}: {WHY_EPHEMERAL}");
         volumes::of_volume(volume, key, kind, &text, &data.advice())
     };
-    found.into_iter().map(problem).collect()
+    volume_by_path.into_iter().map(problem).collect()
 }
 
-/// Viewers may not see the options of a volume, so a volume appears by its name.
+/// Names the mount's data if Swarm cannot back it up: a host folder, or a volume with a file system of its own.
 fn place(mount: &Mount) -> Option<String> {
-    match mount.volume.as_ref().and_then(|it| it.driver.as_ref()?.options.get("type")) {
-        Some(kind) => (kind != "tmpfs").then(|| format!("volume {}", mount.source)),
-        None => HostFolder::of(mount).map(|it| it.path).filter(|it| !is_socket(it)),
+    let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
+    if let Some(file_system) = driver.and_then(|driver| driver.options.get("type")) {
+        // A tmpfs has no lasting data.
+        if file_system == "tmpfs" {
+            return None;
+        }
+        // Viewers may not see the options of a volume, so a volume appears by its name.
+        return Some(format!("volume {}", mount.source));
     }
+    let path = HostFolder::of(mount)?.path;
+    if is_socket(&path) { None } else { Some(path) }
 }
 
 fn of_volume(view: &Snapshot, volume: &Volume, now: Timestamp) -> Problem {
@@ -115,26 +137,30 @@ fn of_volume(view: &Snapshot, volume: &Volume, now: Timestamp) -> Problem {
     volumes::of_volume(volume, key, kind, &describe(&[volume], now), &advice(view, &[volume]))
 }
 
-/// The advice names the volumes first, because a label is the easier fix.
+/// The problem of a stack with unprotected data. While it has such volumes, the advice is about them, because a
+/// label is the easier fix.
 fn of_stack(view: &Snapshot, stack: &str, data: &StackData<'_>, now: Timestamp) -> Problem {
     let mut parts = Vec::new();
-    let advice = if data.volumes.is_empty() {
-        "save it with another tool, or copy it into a named volume without driver_opts".to_owned()
-    } else {
+    if !data.volumes.is_empty() {
         parts.push(describe(&data.volumes, now));
-        advice(view, &data.volumes)
-    };
+    }
     if !data.places.is_empty() {
         parts.push(format!(
             "Swarm cannot back up {}",
             listed(data.places.iter().map(String::as_str))
         ));
     }
+    let advice = if data.volumes.is_empty() {
+        "save it with another tool, or copy it into a named volume without driver_opts".to_owned()
+    } else {
+        advice(view, &data.volumes)
+    };
     let text = format!("stack {stack} has unprotected data: {}", parts.join("; "));
     let problem = fault(format!("stack/{stack}/not_saved"), ProblemKind::NotSaved, stack, &text);
     Problem { stack: stack.to_owned(), advice: advice.into(), ..problem }
 }
 
+/// Says that the volumes have no schedule. For a single volume, it also says when that was last saved.
 fn describe(volumes: &[&Volume], now: Timestamp) -> String {
     let names = listed(volumes.iter().map(|it| it.name()));
     let [volume] = volumes else { return format!("volumes {names} have no backup schedule") };
@@ -147,10 +173,11 @@ fn describe(volumes: &[&Volume], now: Timestamp) -> String {
     }
 }
 
-/// Names only the steps that are still missing.
+/// How to schedule backups for the volumes. Names only the steps that are still missing.
 fn advice(view: &Snapshot, volumes: &[&Volume]) -> String {
     let mut advice = "run ".to_owned();
-    if view.cluster().is_none_or(|it| it.spec.backup.is_none()) {
+    let has_repository = view.cluster().is_some_and(|cluster| cluster.spec.backup.is_some());
+    if !has_repository {
         advice += "`swarm update --backup-repository ADDRESS --backup-secret SECRET`, then ";
     }
     let command = format!("swarm volume update --label-add {BACKUP_SCHEDULE_LABEL}='0 3 * * *'");
@@ -164,6 +191,7 @@ fn advice(view: &Snapshot, volumes: &[&Volume]) -> String {
     advice
 }
 
+/// Joins the first [`MAX_NAMED`] names, and says if there are more.
 fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     let more = (names.len() > MAX_NAMED).then_some("and others");
     Vec::from_iter(names.take(MAX_NAMED).chain(more)).join(", ")

@@ -22,8 +22,19 @@ use crate::volumes::writers::{
     on_foreign_storage, second_writer, written,
 };
 
-/// At most one problem for each volume, and for each host folder of a stack.
+/// Warns of data that has several writers: at most once for each volume, and for each host folder of a stack.
 pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
+    let mut all = instance_clashes(view);
+    all.extend(shared_volumes(view, statuses));
+    all.extend(shared_untracked_data(view));
+    // Several checks may find the same data. The first problem stays.
+    let mut keys = BTreeSet::new();
+    all.retain(|problem| keys.insert(problem.key.clone()));
+    all
+}
+
+/// The clashes that [`Instances`] finds, except those of services that have finished.
+fn instance_clashes(view: &Snapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     let instances = Instances::new(view);
     for clash in view.services().flat_map(|it| instances.clashes(it)) {
@@ -32,25 +43,42 @@ pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<
             all.push(problem(view, &clash.data, clash.service, &clash.writers(), advice));
         }
     }
+    all
+}
+
+/// Warnings for the `single` volumes that have several writers.
+fn shared_volumes(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
+    let mut all = Vec::new();
     let mut index = WriterIndex::new(view);
-    for volume in statuses.iter().map(|it| &it.volume).filter(|it| it.scope == VolumeScope::Single)
-    {
-        let data = Data::Volume(volume.name().to_owned());
-        let mut writers = index.among(&view.possible_users(volume.name()), &data);
-        if describe_several(view, &data, &writers).is_none() {
+    for status in statuses {
+        let volume = &status.volume;
+        if volume.scope != VolumeScope::Single {
             continue;
         }
-        writers.retain(|it| !is_finished(view, it));
-        all.extend(undeclared(view, &data, &writers));
-    }
-    for ((_, data), writers) in untracked_writers(view) {
-        if !is_declared(view, &data, &writers) {
-            let mut rivals = writers.iter().map(|it| on_foreign_storage(it, &writers));
-            all.extend(rivals.find_map(|it| undeclared(view, &data, &it)));
+        let data = Data::Volume(volume.name().to_owned());
+        let mut writers = index.among(&view.possible_users(volume.name()), &data);
+        let has_several_writers = describe_several(view, &data, &writers).is_some();
+        if has_several_writers {
+            writers.retain(|writer| !is_finished(view, writer));
+            all.extend(undeclared(view, &data, &writers));
         }
     }
-    let mut keys = BTreeSet::new();
-    all.retain(|it| keys.insert(it.key.clone()));
+    all
+}
+
+/// Warnings for the host folders and volumes with options that have several writers in one stack.
+fn shared_untracked_data(view: &Snapshot) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for ((_stack, data), writers) in untracked_writers(view) {
+        // A deployment has declared that these services share the data.
+        if is_declared(view, &data, &writers) {
+            continue;
+        }
+        all.extend(writers.iter().find_map(|writer| {
+            let rivals = on_foreign_storage(writer, &writers);
+            undeclared(view, &data, &rivals)
+        }));
+    }
     all
 }
 
@@ -59,10 +87,11 @@ fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<&Service>> {
     let mut all = BTreeMap::<_, Vec<&Service>>::new();
     for service in view.services() {
         let stack = service.spec.annotations.stack();
-        if stack.is_empty()
-            || Mounter::of_service(service).untracked_writes(1).next().is_none()
-            || is_finished(view, service)
-        {
+        if stack.is_empty() {
+            continue;
+        }
+        let has_untracked_data = Mounter::of_service(service).untracked_writes(1).next().is_some();
+        if !has_untracked_data || is_finished(view, service) {
             continue;
         }
         for data in written(view, service.id, &service.spec).into_keys() {
@@ -74,9 +103,12 @@ fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<&Service>> {
     all
 }
 
+/// A warning if the data has several writers, and no deployment declares all of them.
 fn undeclared(view: &Snapshot, data: &Data, writers: &[&Service]) -> Option<Problem> {
     let names = describe_several(view, data, writers)?;
-    if container_host(view, data).is_none() && is_declared(view, data, writers) {
+    // No deployment can declare a writer that is a container without a service.
+    let has_only_services = container_host(view, data).is_none();
+    if has_only_services && is_declared(view, data, writers) {
         return None;
     }
     let first = writers.first()?;
@@ -87,14 +119,18 @@ fn undeclared(view: &Snapshot, data: &Data, writers: &[&Service]) -> Option<Prob
     Some(problem(view, data, first, &names, advice))
 }
 
+/// The warning itself. `names` describes all writers, and `writer` is the one that it is listed under.
 fn problem(view: &Snapshot, data: &Data, writer: &Service, names: &str, advice: String) -> Problem {
     let annotations = &writer.spec.annotations;
     let tracked = match data {
         Data::Volume(name) => view.volume_by_name(name),
         Data::Unmanaged(_) | Data::Path(_) => None,
     };
-    let stack = tracked.map_or(annotations.stack(), |it| &it.stack);
-    let subject = tracked.map_or_else(|| format!("stack/{stack}/{data}"), |it| key(it));
+    let stack = tracked.map_or(annotations.stack(), |volume| &volume.stack);
+    let subject = match tracked {
+        Some(volume) => key(volume),
+        None => format!("stack/{stack}/{data}"),
+    };
     let text = second_writer(data, "has", names);
     Problem {
         severity: Severity::Warning,
@@ -109,31 +145,37 @@ fn problem(view: &Snapshot, data: &Data, writer: &Service, names: &str, advice: 
     }
 }
 
+/// A warning for a volume that has data, but that no service mounts.
 pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     let volume = &*status.volume;
     let name = status.volume.name();
     let has_data = volume.scope == VolumeScope::PerNode || volume.copy.has_data();
-    (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
-        let text = format!("volume {name} is not mounted by any service");
-        let keep = if volume.anonymous_path.is_empty() {
-            format!(
-                "mount it again ({}); `swarm volume inspect {name}` shows where it is",
-                how_to_mount(name, &volume.stack)
-            )
-        } else {
-            format!(
-                "it was the anonymous volume at {}; to keep its files, run `swarm volume export -o \
+    if !status.services.is_empty() {
+        return None;
+    }
+    // The volume has never been written to, or no node reports a copy of it.
+    if !has_data || status.copies.is_empty() {
+        return None;
+    }
+    let text = format!("volume {name} is not mounted by any service");
+    let keep = if volume.anonymous_path.is_empty() {
+        format!(
+            "mount it again ({}); `swarm volume inspect {name}` shows where it is",
+            how_to_mount(name, &volume.stack)
+        )
+    } else {
+        format!(
+            "it was the anonymous volume at {}; to keep its files, run `swarm volume export -o \
                  FILE {name}`",
-                volume.anonymous_path
-            )
-        };
-        let remove = format!("if you don't need its data, run `swarm volume rm {name}`");
-        let remove = Remedy::losing(Loss::VolumeData, remove, "deletes its data");
-        let advice = Advice::of([Remedy::harmless(keep), remove]);
-        let key = format!("{}/unused_volume", key(volume));
-        let kind = ProblemKind::UnusedVolume;
-        Problem { severity: Severity::Warning, advice, ..of_volume(volume, key, kind, &text, "") }
-    })
+            volume.anonymous_path
+        )
+    };
+    let action = format!("if you don't need its data, run `swarm volume rm {name}`");
+    let remove = Remedy::losing(Loss::VolumeData, action, "deletes its data");
+    let advice = Advice::of([Remedy::harmless(keep), remove]);
+    let key = format!("{}/unused_volume", key(volume));
+    let kind = ProblemKind::UnusedVolume;
+    Some(Problem { severity: Severity::Warning, advice, ..of_volume(volume, key, kind, &text, "") })
 }
 
 /// Marked copies whose volume the state lacks: after its removal, or a restore of the managers to an earlier time.

@@ -34,6 +34,7 @@ pub(super) fn lost_writes_key(volume: &Volume, old: &OldCopy) -> String {
     format!("{}/failover/{}", key(volume), old.generation)
 }
 
+/// The problems of all volumes, except those of their history and of their users.
 pub(super) fn problems(
     view: &Snapshot,
     observed: &Observations,
@@ -43,50 +44,77 @@ pub(super) fn problems(
     let pending = pending_conversions(view).into_values();
     all.extend(pending.filter_map(|it| failed_departure(view, observed, it)));
     for status in statuses {
-        let volume = &*status.volume;
-        let clock = ClockReading { now: observed.now, ahead: observed.clock_ahead };
-        let cause = status.node.and_then(|node| nodes::cause(view, node));
-        let cause = cause.or_else(|| pools::cause_of(view, volume));
-        let mut backup = status.backup_faults(clock);
-        backup.extend(missing_repository(view, volume.name(), volume.policy()));
-        // A drill saves nothing, so its backups cannot be late. But it must show damage.
-        if view.is_drill() {
-            backup.clear();
-        }
-        // The damage explains any failed check, and its advice is the most complete.
-        let backup = Vec::from_iter(damage(volume).into_iter().chain(backup));
-        let mut standby = status.standby_faults(clock.now);
-        standby.retain(|fault| !expected::is_standby_fault(view, volume, fault, clock.now));
-        let with_outlook = |it| failovers::with_outlook(view, volume, observed.now, it);
-        let faults = [
-            (unavailable(status).map(with_outlook), cause.clone()),
-            (failed(volume, ProblemKind::Backup, &backup), cause.clone()),
-            (
-                failed(volume, ProblemKind::Standby, &standby),
-                cause.or_else(|| standby_cause(view, volume)),
-            ),
-        ];
-        let faults = faults.into_iter().filter_map(|(it, cause)| Some(Problem { cause, ..it? }));
-        all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
-        let mut waiting =
-            no_second_node(view, status).or_else(|| no_standby(view, observed, status));
-        if waiting.is_none() && standby.is_empty() {
-            waiting = no_conversion(view, status);
-        }
-        all.extend(waiting);
-        all.extend(long_pause(view, status));
-        all.extend(failovers::problems(view, status, observed.now));
+        all.extend(problems_of(view, observed, status));
     }
     all
 }
 
-/// Key of the problem of the node that has the volume's standby copy. After a failover, the old node may
-/// be the only place for one.
+/// The problems of one volume: tasks cannot use it, or its backups, standby copy or failover don't work.
+fn problems_of(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Vec<Problem> {
+    let volume = &*status.volume;
+    let now = observed.now;
+    let node_cause = status.node.and_then(|node| nodes::cause(view, node));
+    let host_cause = node_cause.or_else(|| pools::cause_of(view, volume));
+    let mut all = Vec::new();
+
+    if let Some(problem) = unavailable(status) {
+        let problem = failovers::with_outlook(view, volume, now, problem);
+        all.push(Problem { cause: host_cause.clone(), ..problem });
+    }
+    let backup_faults = backup_faults(view, observed, status);
+    if let Some(problem) = failed(volume, ProblemKind::Backup, &backup_faults) {
+        let cause = host_cause.clone();
+        all.push(members::explain_delay(view, observed, volume, Problem { cause, ..problem }));
+    }
+    let mut standby_faults = status.standby_faults(now);
+    standby_faults.retain(|fault| !expected::is_standby_fault(view, volume, fault, now));
+    if let Some(problem) = failed(volume, ProblemKind::Standby, &standby_faults) {
+        let cause = host_cause.or_else(|| standby_cause(view, volume));
+        all.push(members::explain_delay(view, observed, volume, Problem { cause, ..problem }));
+    }
+
+    // These three warnings share a key, so only the first one is listed.
+    if let Some(problem) = no_second_node(view, status) {
+        all.push(problem);
+    } else if let Some(problem) = no_standby(view, observed, status) {
+        all.push(problem);
+    } else if standby_faults.is_empty() {
+        all.extend(no_conversion(view, status));
+    }
+    all.extend(long_pause(view, status));
+    all.extend(failovers::problems(view, status, now));
+    all
+}
+
+/// All that is wrong with the volume's backups.
+fn backup_faults(
+    view: &Snapshot,
+    observed: &Observations,
+    status: &VolumeStatus,
+) -> Vec<ProtectionFault> {
+    let volume = &*status.volume;
+    // Damage comes first: it explains any failed check, and its advice is the most complete.
+    let mut faults = Vec::from_iter(damage(volume));
+    // A drill saves nothing, so its backups cannot be late. But it must show damage.
+    if view.is_drill() {
+        return faults;
+    }
+    let clock = ClockReading { now: observed.now, ahead: observed.clock_ahead };
+    faults.extend(status.backup_faults(clock));
+    faults.extend(missing_repository(view, volume.name(), volume.policy()));
+    faults
+}
+
+/// Key of the problem of a node that has, or should have, the volume's standby copy.
 pub(super) fn standby_cause(view: &Snapshot, volume: &Volume) -> Option<String> {
     let activity = &volume.activity;
-    let left = activity.old_copies.iter().filter_map(|it| Some(it.lost_writes.as_ref()?.node));
-    let targets = activity.standby.iter().map(|it| it.node).chain(activity.failed_targets.clone());
-    targets.chain(left).find_map(|it| nodes::cause(view, it).or_else(|| pools::cause(view, it)))
+    let standby_node = activity.standby.iter().map(|standby| standby.node);
+    let failed_targets = activity.failed_targets.iter().copied();
+    // After a failover, the old node may be the only place for a standby copy.
+    let old_nodes =
+        activity.old_copies.iter().filter_map(|old| Some(old.lost_writes.as_ref()?.node));
+    let mut candidates = standby_node.chain(failed_targets).chain(old_nodes);
+    candidates.find_map(|node| nodes::cause(view, node).or_else(|| pools::cause(view, node)))
 }
 
 pub(super) fn of_volume(
@@ -100,7 +128,7 @@ pub(super) fn of_volume(
     Problem { stack: volume.stack.clone(), advice: advice.into(), ..fault }
 }
 
-/// A fault only while a service mounts the volume.
+/// The fault that tasks cannot use the volume; `None` while no service mounts it.
 fn unavailable(status: &VolumeStatus) -> Option<Problem> {
     if status.services.is_empty() {
         return None;
@@ -117,6 +145,8 @@ pub(super) fn failure_key(volume: &Volume, kind: ProblemKind) -> String {
     format!("{}/{}", key(volume), kind.as_str())
 }
 
+/// One problem for all `faults` of the volume's backups, history, standby copy or conversion; `None` without
+/// any.
 pub(super) fn failed(
     volume: &Volume,
     kind: ProblemKind,
@@ -127,7 +157,8 @@ pub(super) fn failed(
     Some(Problem { stack: volume.stack.clone(), ..problem })
 }
 
-/// It has the key of [`no_standby`], which may follow it.
+/// The warning that standby rounds wait for a second node. It has the key of [`no_standby`], which may follow
+/// it.
 fn no_second_node(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     let fault = status.missing_second_node.as_ref()?;
     if status.services.is_empty() || view.is_drill() {
@@ -139,13 +170,16 @@ fn no_second_node(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, ..waiting.with_fault(fault) })
 }
 
+/// The warning that the first standby round of a volume in use is delayed for longer than usual.
 fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Option<Problem> {
     let volume = &*status.volume;
     let name = status.volume.name();
     let age = observed.now.since(volume.meta.created_at);
-    if age < USUAL_FIRST_DELAY || status.state != VolumeState::Ready || status.services.is_empty() {
+    let is_in_use = status.state == VolumeState::Ready && !status.services.is_empty();
+    if age < USUAL_FIRST_DELAY || !is_in_use {
         return None;
     }
+    // Without a delay, there is nothing to report.
     first_round_delayed_until(view, volume, observed.now)?;
     let text = format!(
         "volume {name} has no standby copy yet: the first round waits until its tasks stay healthy, or \
@@ -157,9 +191,14 @@ fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -
     Some(Problem { severity: Severity::Warning, ..missing })
 }
 
-/// A conversion that has not started. It has the key of [`no_standby`].
+/// The warning that standby rounds wait for a volume of the group to move into the pool. It has the key of
+/// [`no_standby`].
 fn no_conversion(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
-    let plain = status.unconverted.first().filter(|it| it.operation().is_none())?;
+    let plain = status.unconverted.first()?;
+    // The conversion, or other work that it must wait for, is under way.
+    if plain.operation().is_some() {
+        return None;
+    }
     if status.state != VolumeState::Ready || view.is_drill() {
         return None;
     }
@@ -170,7 +209,8 @@ fn no_conversion(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, ..waiting.with_fault(&fault) })
 }
 
-/// The volume works where it is, so this is a warning. The other direction is a fault of its history or standby copy.
+/// A warning if the volume has failed to leave its pool. It still works where it is. A failure to enter the
+/// pool is a fault of its history or standby copy instead.
 fn failed_departure(view: &Snapshot, observed: &Observations, volume: &Volume) -> Option<Problem> {
     if !is_pooled(view, volume) {
         return None;
@@ -181,12 +221,15 @@ fn failed_departure(view: &Snapshot, observed: &Observations, volume: &Volume) -
     Some(Problem { severity: Severity::Warning, cause, ..problem })
 }
 
-/// The warning ends with the next short pause, or as soon as the user has followed its advice.
+/// A warning if the last backup paused the volume's tasks for too long. It ends with the next short pause.
 fn long_pause(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     let volume = &*status.volume;
     let pause = volume.activity.outcome(OperationKind::Backup)?.pause;
-    let is_avoided = is_pooled(view, volume) || volume.policy().path.is_some();
-    if pause <= DEFAULT_MAX_PAUSE || is_avoided || status.services.is_empty() {
+    if pause <= DEFAULT_MAX_PAUSE || status.services.is_empty() {
+        return None;
+    }
+    // The user has since followed the advice.
+    if is_pooled(view, volume) || volume.policy().path.is_some() {
         return None;
     }
     let fault = ProtectionFault::LongPause { volume: volume.name().to_owned(), pause };
@@ -195,12 +238,16 @@ fn long_pause(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, ..paused.with_fault(&fault) })
 }
 
+/// The fault that a restore or a check has found damage in the volume's backups.
 fn damage(volume: &Volume) -> Option<ProtectionFault> {
-    let snapshot = Some(volume.activity.damaged_snapshot.clone()).filter(|it| !it.is_empty())?;
+    let snapshot = volume.activity.damaged_snapshot.clone();
+    if snapshot.is_empty() {
+        return None;
+    }
     Some(ProtectionFault::BackupsDamaged { volume: volume.name().to_owned(), snapshot })
 }
 
-/// Only a node that is ready can remove a copy. While a volume is lost, any copy may be needed.
+/// A warning for each copy that nothing needs. It covers only ready nodes, because no other can remove a copy.
 fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
     use VolumeState::{Conflict, Lost, Restoring};
     let by_id: BTreeMap<VolumeId, &VolumeStatus> =
@@ -210,9 +257,12 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
         for copy in &node.volumes {
             let name = &copy.name;
             let mark = copy.mark;
-            let owner = view.volume_by_name(name).map(|it| it.id).or(mark.map(|it| it.volume));
-            let Some(owner) = owner.and_then(|id| by_id.get(&id)) else { continue };
+            // A copy with another name belongs to the volume in its mark.
+            let id_by_name = view.volume_by_name(name).map(|volume| volume.id);
+            let Some(owner_id) = id_by_name.or(mark.map(|mark| mark.volume)) else { continue };
+            let Some(owner) = by_id.get(&owner_id) else { continue };
             let volume = &*owner.volume;
+            // Until the volume has a current copy again, any copy may be needed.
             if matches!(owner.state, Conflict | Lost | Restoring) {
                 continue;
             }

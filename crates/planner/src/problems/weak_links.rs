@@ -15,6 +15,7 @@ use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::member_of;
 use crate::{VolumeState, VolumeStatus};
 
+/// A warning for each such volume that a service mounts.
 pub(super) fn problems(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
     if view.is_single_host() || view.is_drill() {
         return Vec::new();
@@ -26,11 +27,15 @@ pub(super) fn problems(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Proble
             labels_by_stack.insert(status.volume.stack.as_str(), labels);
         }
     }
-    let problem = |status: &VolumeStatus| {
-        let labels = labels_by_stack.get(status.volume.stack.as_str())?;
-        is_weak_link(view, status).then(|| weak_link(status, labels))
-    };
-    mounted().filter_map(problem).collect()
+    let mut all = Vec::new();
+    for status in mounted() {
+        // No volume of its stack fails over automatically.
+        let Some(labels) = labels_by_stack.get(status.volume.stack.as_str()) else { continue };
+        if is_weak_link(view, status) {
+            all.push(weak_link(status, labels));
+        }
+    }
+    all
 }
 
 /// The options that give another volume the same automatic failover; `None` if this one has none.
@@ -43,6 +48,7 @@ fn failover_labels(volume: &Volume) -> Option<String> {
     ))
 }
 
+/// Whether the volume's services would stay down while its host is down.
 fn is_weak_link(view: &Snapshot, status: &VolumeStatus) -> bool {
     let volume = &*status.volume;
     // During an outage, the volume has a more urgent problem.
@@ -62,13 +68,15 @@ fn is_weak_link(view: &Snapshot, status: &VolumeStatus) -> bool {
     group.volumes.iter().all(|other| other.policy().standby.is_none())
 }
 
+/// The warning for such a volume. `labels` are the [`failover_labels`] of its stack.
 fn weak_link(status: &VolumeStatus, labels: &str) -> Problem {
     let volume = &*status.volume;
     let name = volume.name();
     let services = status.services.join(", ");
     let path = &volume.anonymous_path;
+    let is_named = path.is_empty();
     let origin =
-        if path.is_empty() { String::new() } else { format!(", the anonymous volume at {path},") };
+        if is_named { String::new() } else { format!(", the anonymous volume at {path},") };
     let text = format!(
         "service {services} defeats the failover of stack {}: volume {name}{origin} has no standby \
          copy, so the service stays down while its host is down",
@@ -77,7 +85,7 @@ fn weak_link(status: &VolumeStatus, labels: &str) -> Problem {
     let mut remedies = vec![Remedy::harmless(format!("run `swarm volume update {labels} {name}`"))];
     // A volume with backups or history is no cache, and the managers would refuse the scope.
     if copy_option(&volume.annotations.labels).is_none() {
-        let in_file = if path.is_empty() {
+        let in_file = if is_named {
             "give the volume the label".to_owned()
         } else {
             format!("mount a named volume at {path} with the label")

@@ -29,7 +29,8 @@ pub(super) fn fault(key: String, kind: ProblemKind, object: &str, text: &str) ->
     }
 }
 
-/// For a text that quotes a fault other than [`Problem::fault`]. Viewers get such a text as it is.
+/// The fault without the output of programs, for a text that quotes a fault other than [`Problem::fault`].
+/// Viewers get such a text as it is.
 pub(super) fn without_output<T: From<Fault>>(fault: impl Into<Fault>) -> T {
     fault.into().without_output().into()
 }
@@ -37,6 +38,7 @@ pub(super) fn without_output<T: From<Fault>>(fault: impl Into<Fault>) -> T {
 /// The message of a paused update, and the fault that has paused it.
 pub(super) fn paused_by(update: &UpdateStatus) -> (String, Option<Fault>) {
     let mut update = update.clone();
+    // The cause becomes the problem's fault, so the message must not quote the obstacle's output.
     if update.cause.is_some() {
         update.obstacle = update.obstacle.as_ref().map(without_output);
     }
@@ -86,7 +88,11 @@ pub(super) fn of_faults(
     let mut faults = faults.into_iter();
     let first = faults.next()?;
     let others = Vec::from_iter(faults);
-    let text = others.iter().fold(first.to_string(), |text, it| format!("{text}; {}", it.text));
+    let mut text = first.to_string();
+    for other in &others {
+        text += &format!("; {}", other.text);
+    }
+    // This advice is only used if the first fault has none.
     let advice = others.iter().find_map(Fault::first_advice).cloned().unwrap_or_default();
     Some(Problem { advice, ..fault(key, kind, object, &text) }.with_fault(first))
 }
@@ -96,6 +102,7 @@ pub(super) fn in_words(time: Duration) -> String {
     human_duration(time).to_lowercase()
 }
 
+/// Shortens each `sha256:` digest in the text.
 fn short_digests(text: &str) -> String {
     let (long, short) = DIGEST_DIGITS;
     let mut parts = text.split("sha256:");

@@ -27,21 +27,19 @@ use crate::volumes::recovery::Recovery;
 /// the number of all tasks.
 #[must_use]
 pub fn forecast(view: &Snapshot, observed: &Observations, node: &Node) -> Forecast {
-    let has_vote = node.is_manager() && !observed.unreachable.contains_key(&node.id);
-    let left = observed.voters.saturating_sub(observed.unreachable.len() + usize::from(has_vote));
+    // A manager that is already unreachable must not be counted twice.
+    let loses_vote = node.is_manager() && !observed.unreachable.contains_key(&node.id);
+    let missing = observed.unreachable.len() + usize::from(loses_vote);
+    let left = observed.voters.saturating_sub(missing);
     let mut forecast =
         Forecast { voters: observed.voters as u64, voters_left: left as u64, services: Vec::new() };
     let after = forecast.keeps_quorum().then(|| simulation::without(view, node, observed.now));
-    let mut volumes = BTreeMap::<_, Vec<&Volume>>::new();
-    for volume in
-        view.volumes_concerning(node.id).filter(|it| it.node == Some(node.id) && it.copy.has_data())
-    {
-        for (service, _) in VolumeGroup::of(view, volume).services {
-            volumes.entry(service.id).or_default().push(volume);
-        }
-    }
-    let failovers =
-        after.as_ref().map(|it| failovers(view, it, node.id, observed)).unwrap_or_default();
+    let volumes = volumes_by_service(view, node.id);
+    let failovers = match &after {
+        Some(after) => failovers(view, after, node.id, observed),
+        // No volume fails over without a quorum.
+        None => BTreeMap::new(),
+    };
     let loss = Loss { before: view, after, observed, node: node.id, volumes, failovers };
     forecast.services.extend(view.services().filter_map(|it| loss.of_service(it)));
     note_dependencies(view, &mut forecast.services);
@@ -49,6 +47,20 @@ pub fn forecast(view: &Snapshot, observed: &Observations, node: &Node) -> Foreca
     forecast
 }
 
+/// The volumes with data on the node, by the services that must run on the same node.
+fn volumes_by_service(view: &Snapshot, node: NodeId) -> BTreeMap<ServiceId, Vec<&Volume>> {
+    let mut volumes = BTreeMap::<_, Vec<&Volume>>::new();
+    for volume in
+        view.volumes_concerning(node).filter(|it| it.node == Some(node) && it.copy.has_data())
+    {
+        for (service, _) in VolumeGroup::of(view, volume).services {
+            volumes.entry(service.id).or_default().push(volume);
+        }
+    }
+    volumes
+}
+
+/// The cluster before and after the loss of one node.
 struct Loss<'v> {
     before: &'v Snapshot,
     /// `None` without a quorum.
@@ -61,7 +73,8 @@ struct Loss<'v> {
     failovers: BTreeMap<ServiceId, (LossEffect, String)>,
 }
 
-/// A standby node may lack room, also because of an earlier failover.
+/// The effect on each service whose volumes would fail over by themselves, and its explanation. A standby node
+/// may lack room, also because of an earlier failover.
 fn failovers(
     before: &Snapshot,
     after: &Snapshot,
@@ -72,25 +85,28 @@ fn failovers(
     let mut all = BTreeMap::new();
     let mut nodes = NodeSet::of(after);
     for volume in before.volumes_concerning(node).filter(|it| it.node == Some(node)) {
-        let standby = expected_loss(before, volume, now).and(volume.activity.standby.as_ref());
-        let Some(target) = standby.and_then(|it| after.node(&it.node)) else { continue };
+        // The volume does not fail over automatically.
+        if expected_loss(before, volume, now).is_none() {
+            continue;
+        }
+        let Some(standby) = &volume.activity.standby else { continue };
+        let Some(target) = after.node(&standby.node) else { continue };
         let services = VolumeGroup::of(before, volume).services;
-        let host = node_name(after, target.id);
+        // Another volume of the same group has been handled.
         if services.iter().all(|(service, _)| all.contains_key(&service.id)) {
             continue;
         }
-        let outcome = match group_refusal(after, &mut nodes, &services, target) {
-            Some((_, filter)) => {
-                (LossEffect::Stops, format!("its standby copy is on {host}: {}", filter.explain(1)))
-            }
-            None => (LossEffect::FailsOver, format!("to its standby copy on {host}")),
-        };
+        let host = node_name(after, target.id);
+        let refusal = group_refusal(after, &mut nodes, &services, target);
+        let no_room = refusal
+            .map(|(_, filter)| format!("its standby copy is on {host}: {}", filter.explain(1)));
         for (service, _) in &services {
-            let outcome = match outcome.0 {
-                LossEffect::FailsOver if lacks_image(observed, service, target.id) => {
-                    (LossEffect::Stops, no_image(after, target.id))
-                }
-                _ => outcome.clone(),
+            let outcome = if let Some(why) = &no_room {
+                (LossEffect::Stops, why.clone())
+            } else if lacks_image(observed, service, target.id) {
+                (LossEffect::Stops, no_image(after, target.id))
+            } else {
+                (LossEffect::FailsOver, format!("to its standby copy on {host}"))
             };
             all.insert(service.id, outcome);
         }
@@ -98,6 +114,7 @@ fn failovers(
     all
 }
 
+/// Whether `node` may be unable to get the service's image once the lost node is gone.
 fn lacks_image(observed: &Observations, service: &Service, node: NodeId) -> bool {
     observed.without_image.get(&service.id).is_some_and(|it| it.contains(&node))
 }
@@ -113,26 +130,40 @@ impl Loss<'_> {
         service.spec.has_members().then(|| broken_slots(self.before, service, self.observed.now))
     }
 
-    /// The task of each slot that serves on a node that is up. Simulated tasks, successors of healthy tasks
-    /// and members that only restart are assumed to get healthy.
+    /// The task of each slot that serves on a node that is up. `view` is the state before or after the loss.
     fn serving<'v>(&self, view: &'v Snapshot, service: &'v Service) -> Vec<&'v Task> {
-        let broken = self.broken_members(service);
-        let slot = |task: &Task| (task.slot, if task.template.global { task.node } else { None });
-        let healthy = self.before.tasks_of_service(&service.id).filter(|it| it.status.is_healthy());
-        let healthy: BTreeSet<_> = healthy.map(AsRef::as_ref).map(slot).collect();
-        let is_healthy = |task: &Task| match &broken {
-            Some(broken) => !broken.contains(&task.slot),
-            None if self.before.task(&task.id).is_none() => true,
-            None => task.status.is_healthy() && healthy.contains(&slot(task)),
+        let broken_members = self.broken_members(service);
+        // The tasks of a global service differ by their node.
+        let slot_of =
+            |task: &Task| (task.slot, if task.template.global { task.node } else { None });
+        let mut healthy_slots = BTreeSet::new();
+        for task in self.before.tasks_of_service(&service.id) {
+            if task.status.is_healthy() {
+                healthy_slots.insert(slot_of(task));
+            }
+        }
+        let counts_as_healthy = |task: &Task| {
+            // A member that only restarts is assumed to get healthy.
+            if let Some(broken) = &broken_members {
+                return !broken.contains(&task.slot);
+            }
+            // So is a task that exists only in the simulation.
+            if self.before.task(&task.id).is_none() {
+                return true;
+            }
+            // The simulation starts any real task. That only counts if its slot had a healthy task.
+            task.status.is_healthy() && healthy_slots.contains(&slot_of(task))
         };
-        let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
-        let tasks = tasks.filter(|it: &&Task| {
-            it.wanted() && it.may_run() && !view.is_lost(it) && is_healthy(it)
-        });
-        let slots = tasks.map(|it| (slot(it), it));
-        BTreeMap::from_iter(slots).into_values().collect()
+        let mut by_slot = BTreeMap::<_, &Task>::new();
+        for task in view.tasks_of_service(&service.id) {
+            if task.wanted() && task.may_run() && !view.is_lost(task) && counts_as_healthy(task) {
+                by_slot.insert(slot_of(task), task);
+            }
+        }
+        by_slot.into_values().collect()
     }
 
+    /// The forecast for one service; `None` if it has nothing to lose.
     fn of_service(&self, service: &Service) -> Option<ServiceForecast> {
         let volumes = self.volumes.get(&service.id).map_or(&[][..], Vec::as_slice);
         let tasks = self.serving(self.before, service);
@@ -141,13 +172,17 @@ impl Loss<'_> {
             return None;
         }
         let (effect, detail) = self.effect(service, &tasks, volumes);
-        let data_loss = match effect {
-            LossEffect::Degraded if service.spec.has_members() => "a member's copy".to_owned(),
-            LossEffect::Stops if self.members_keep_data(service, volumes) => {
-                "a member's copy".to_owned()
-            }
-            _ if volumes.is_empty() => self.ephemeral_loss(&tasks),
-            _ => self.data_loss(volumes),
+        let loses_only_member = match effect {
+            LossEffect::Degraded => service.spec.has_members(),
+            LossEffect::Stops => self.members_keep_data(service, volumes),
+            _ => false,
+        };
+        let data_loss = if loses_only_member {
+            "a member's copy".to_owned()
+        } else if volumes.is_empty() {
+            self.ephemeral_loss(&tasks)
+        } else {
+            self.data_loss(volumes)
         };
         let annotations = &service.spec.annotations;
         let name = annotations.name.clone();
@@ -162,8 +197,9 @@ impl Loss<'_> {
         tasks: &[&Task],
         volumes: &[&Volume],
     ) -> (LossEffect, String) {
-        if service.job.is_none() && !self.before.tasks_of_service(&service.id).any(|it| it.wanted())
-        {
+        let wants_tasks = self.before.tasks_of_service(&service.id).any(|task| task.wanted());
+        // The service is stopped, or scaled to 0.
+        if service.job.is_none() && !wants_tasks {
             return (LossEffect::Unaffected, "it runs no task".to_owned());
         }
         let Some(after) = &self.after else { return self.without_quorum(service, tasks) };
@@ -175,6 +211,7 @@ impl Loss<'_> {
             return (LossEffect::Unaffected, String::new());
         }
         let (effect, mut detail) = self.replacement(after, service, tasks.len());
+        // The detail is empty if there is nothing to explain, as for an unaffected service.
         if !detail.is_empty()
             && let Some(why) = self.failover_blocker(volumes)
         {
@@ -188,11 +225,11 @@ impl Loss<'_> {
         let view = self.before;
         let mounter = Mounter::of_service(service);
         let is_shared = |it: &&Volume| is_shared_by_slots(&mounter, it.name());
-        !lost.is_empty()
-            && !lost.iter().any(is_shared)
-            && members_by_node(view, service)
-                .into_keys()
-                .any(|it| it != self.node && !view.is_down(it))
+        if lost.is_empty() || lost.iter().any(is_shared) {
+            return false;
+        }
+        let mut homes = members_by_node(view, service).into_keys();
+        homes.any(|home| home != self.node && !view.is_down(home))
     }
 
     /// Why the first of the volumes with automatic failover would stay on the node.
@@ -201,6 +238,7 @@ impl Loss<'_> {
         labeled.find_map(|it| blocker(self.before, it, self.observed.now))
     }
 
+    /// What happens to the service if the managers lose their quorum with the node. `tasks` serve now.
     fn without_quorum(&self, service: &Service, tasks: &[&Task]) -> (LossEffect, String) {
         let stops = |why: &str| (LossEffect::Stops, why.to_owned());
         if tasks.iter().any(|task| task.lease().is_some()) {
@@ -222,44 +260,56 @@ impl Loss<'_> {
         (LossEffect::Degraded, why.to_owned())
     }
 
+    /// What happens to the service once the planner has replaced what it can. `serving_now` counts its tasks
+    /// before the loss.
     fn replacement(
         &self,
         after: &Snapshot,
         service: &Service,
-        count: usize,
+        serving_now: usize,
     ) -> (LossEffect, String) {
-        // A member that restarts may be between two tasks.
-        let count = self.broken_members(service).map_or(count as u64, |broken| {
-            service.spec.member_count().saturating_sub(broken.len() as u64)
-        });
-        let (stuck, tasks): (Vec<&Task>, Vec<&Task>) = self
+        let count_before = match self.broken_members(service) {
+            // A member that restarts may be between two tasks, so count the members instead.
+            Some(broken) => service.spec.member_count().saturating_sub(broken.len() as u64),
+            None => serving_now as u64,
+        };
+        let (without_image, working): (Vec<&Task>, Vec<&Task>) = self
             .serving(after, service)
             .into_iter()
-            .partition(|it| self.waits_for_image(service, it));
-        if tasks.len() as u64 >= count.max(1) {
-            let new = tasks
-                .iter()
-                .filter(|it| self.before.task(&it.id).is_none_or(|real| !real.status.is_healthy()));
-            let hosts: BTreeSet<_> =
-                new.filter_map(|it| Some(node_name(after, it.node?))).collect();
-            return if hosts.is_empty() {
-                (LossEffect::Unaffected, String::new())
-            } else {
-                (LossEffect::Moves, format!("to {}", Vec::from_iter(hosts).join(", ")))
-            };
+            .partition(|task| self.waits_for_image(service, task));
+        let left = working.len() as u64;
+        // Each lost task has a replacement.
+        if left > 0 && left >= count_before {
+            return self.moves(after, &working);
         }
-        let why = match stuck.iter().find_map(|it| it.node) {
+        let why = match without_image.iter().find_map(|task| task.node) {
             Some(node) => no_image(after, node),
             None => self.why_unreplaced(after, service),
         };
-        match tasks.len() {
-            0 => (LossEffect::Stops, why),
-            left if service.spec.min_serving_tasks() > left as u64 => (
-                LossEffect::Stops,
-                format!("only {left} of {} members stay", service.spec.member_count()),
-            ),
-            left => (LossEffect::Degraded, format!("{left} of {count} tasks stay: {why}")),
+        if left == 0 {
+            return (LossEffect::Stops, why);
         }
+        if left < service.spec.min_serving_tasks() {
+            let members = service.spec.member_count();
+            return (LossEffect::Stops, format!("only {left} of {members} members stay"));
+        }
+        (LossEffect::Degraded, format!("{left} of {count_before} tasks stay: {why}"))
+    }
+
+    /// Names the hosts of those `tasks` that only serve after the loss. Without any, the service is unaffected.
+    fn moves(&self, after: &Snapshot, tasks: &[&Task]) -> (LossEffect, String) {
+        let mut hosts = BTreeSet::new();
+        for task in tasks {
+            let served_before =
+                self.before.task(&task.id).is_some_and(|real| real.status.is_healthy());
+            if !served_before && let Some(node) = task.node {
+                hosts.insert(node_name(after, node));
+            }
+        }
+        if hosts.is_empty() {
+            return (LossEffect::Unaffected, String::new());
+        }
+        (LossEffect::Moves, format!("to {}", Vec::from_iter(hosts).join(", ")))
     }
 
     /// Whether it is a simulated task whose node may not get the image.
@@ -268,6 +318,7 @@ impl Loss<'_> {
             && task.node.is_some_and(|node| lacks_image(self.observed, service, node))
     }
 
+    /// Why no other node takes over a lost task; empty if a new task waits without a reason.
     fn why_unreplaced(&self, after: &Snapshot, service: &Service) -> String {
         if service.spec.mode.is_global() {
             return "it is global".to_owned();
@@ -290,16 +341,20 @@ impl Loss<'_> {
         paths.map(|paths| format!("all in {}", paths.join(", "))).unwrap_or_default()
     }
 
-    /// The largest loss among the volumes.
+    /// The largest loss among the volumes, in words; empty without volumes.
     fn data_loss(&self, volumes: &[&Volume]) -> String {
-        let ages: Option<Vec<_>> = volumes.iter().map(|it| self.age_of_newest_copy(it)).collect();
-        match ages.map(|it| it.into_iter().max()) {
-            None => "all".to_owned(),
-            Some(None) => String::new(),
-            Some(Some((age, copy))) => format!("{} ({copy})", human_duration(age).to_lowercase()),
+        let mut largest = None;
+        for volume in volumes {
+            // The volume has neither a standby copy nor a backup.
+            let Some(loss) = self.age_of_newest_copy(volume) else { return "all".to_owned() };
+            largest = largest.max(Some(loss));
         }
+        let Some((age, source)) = largest else { return String::new() };
+        format!("{} ({source})", human_duration(age).to_lowercase())
     }
 
+    /// The period of writes that the volume would lose, and the words that say where that figure comes from; `None`
+    /// if no copy is left.
     fn age_of_newest_copy(&self, volume: &Volume) -> Option<(Duration, &'static str)> {
         let activity = &volume.activity;
         let now = self.observed.now;
@@ -309,36 +364,51 @@ impl Loss<'_> {
         if Recovery::of(self.before, volume)? == Recovery::Standby {
             return Some((now.since(activity.standby.as_ref()?.taken_at), "standby copy"));
         }
-        Some((
-            now.wall(self.observed.clock_ahead).since(activity.last_backup.as_ref()?.taken_at),
-            "backup",
-        ))
+        let backup = activity.last_backup.as_ref()?;
+        let wall_now = now.wall(self.observed.clock_ahead);
+        Some((wall_now.since(backup.taken_at), "backup"))
     }
 }
 
-/// A service keeps running when its database stops, but it is of no use.
+/// Marks each service as impaired that needs one which stops or fails over. A service keeps running when its
+/// database stops, but it is of no use.
 fn note_dependencies(view: &Snapshot, all: &mut [ServiceForecast]) {
     let effects: BTreeMap<String, LossEffect> =
         all.iter().map(|it| (it.name.clone(), it.effect)).collect();
     for forecast in all.iter_mut().filter(|it| it.effect != LossEffect::Stops) {
         let Some(service) = view.service_by_name(&forecast.name) else { continue };
+        // The service is stopped, or scaled to 0.
         if !view.tasks_of_service(&service.id).any(|it| it.wanted()) {
             continue;
         }
-        let own = needed_by(view, service).into_iter().map(|it| ("it depends on", it));
-        let of_routes =
-            needed_by_routes(view, service).into_iter().map(|it| ("its routes need", it));
-        let needed = own.chain(of_routes).filter_map(|(link, it)| {
-            let (name, effect) = effects.get_key_value(&it.spec.annotations.name)?;
-            Some((*effect, link, name))
-        });
-        let (link, name, fate) = match needed.min_by_key(|(effect, ..)| *effect) {
-            Some((LossEffect::Stops, link, name)) => (link, name, "stops"),
-            Some((LossEffect::FailsOver, link, name)) => (link, name, "fails over"),
-            _ => continue,
-        };
+        let Some(clause) = worst_dependency(view, service, &effects) else { continue };
+        // The worse effect is the smaller one.
         forecast.effect = forecast.effect.min(LossEffect::Impaired);
-        let separator = if forecast.detail.is_empty() { "" } else { "; " };
-        forecast.detail += &format!("{separator}{link} {name}, which {fate}");
+        if !forecast.detail.is_empty() {
+            forecast.detail += "; ";
+        }
+        forecast.detail += &clause;
     }
+}
+
+/// A clause such as `it depends on db, which stops`; `None` unless a needed service stops or fails over.
+/// `effects` are by service name.
+fn worst_dependency(
+    view: &Snapshot,
+    service: &Service,
+    effects: &BTreeMap<String, LossEffect>,
+) -> Option<String> {
+    let links = [
+        ("it depends on", needed_by(view, service)),
+        ("its routes need", needed_by_routes(view, service)),
+    ];
+    for (effect, fate) in [(LossEffect::Stops, "stops"), (LossEffect::FailsOver, "fails over")] {
+        for (link, services) in &links {
+            let mut names = services.iter().map(|needed| &needed.spec.annotations.name);
+            if let Some(name) = names.find(|name| effects.get(*name) == Some(&effect)) {
+                return Some(format!("{link} {name}, which {fate}"));
+            }
+        }
+    }
+    None
 }

@@ -44,22 +44,28 @@ impl Simulation {
     fn step(&mut self, real: &Snapshot) -> bool {
         let view = self.state.snapshot();
         let plan = round(&view, &mut self.dirty, &mut self.ids, self.now);
-        if self.apply(plan.groups) || self.change(view.tasks().filter_map(|it| report(&view, it))) {
+        if self.apply(plan.groups) {
             return true;
         }
-        let new = view.tasks().filter(|it| real.task(&it.id).is_none());
-        let next = new.map(|it| it.start_after).filter(|it| *it > self.now).min();
-        self.now = next.unwrap_or(self.now);
-        next.is_some()
+        if self.change(view.tasks().filter_map(|task| report(&view, task))) {
+            return true;
+        }
+        // Nothing happens now, so skip to the end of the next restart delay.
+        let simulated = view.tasks().filter(|task| real.task(&task.id).is_none());
+        let starts = simulated.map(|task| task.start_after);
+        let Some(next_start) = starts.filter(|at| *at > self.now).min() else { return false };
+        self.now = next_start;
+        true
     }
 
+    /// Applies each change as a group of its own. Returns whether the state has accepted any.
     fn change(&mut self, changes: impl IntoIterator<Item = Change>) -> bool {
         let group = |it| Group { request: self.ids.draw(), expect: Vec::new(), changes: vec![it] };
         let groups = changes.into_iter().map(group).collect();
         self.apply(groups)
     }
 
-    /// Whether the state has accepted any group.
+    /// Applies the groups as one entry. Returns whether the state has accepted any of them.
     fn apply(&mut self, groups: Vec<Group>) -> bool {
         let view = self.state.snapshot();
         let groups = groups.into_iter().map(Arc::new).collect();
