@@ -54,6 +54,8 @@ impl Timeline {
         self.choose_within(target, node, MAX_STEPS_BACK)
     }
 
+    /// As [`Self::choose`]. If a release lies between the chosen states, chooses again at that release's restore
+    /// point, at most `steps_left` times.
     fn choose_within(
         &self,
         target: &Target,
@@ -66,6 +68,7 @@ impl Timeline {
         {
             return Err(ChoiceError::HomeSilent(gap.clone()));
         }
+        // The stack only mounts volumes that aren't its own, so the user must restore those.
         let volumes = self.outside_volumes();
         if self.has_nothing_saved() && !volumes.is_empty() {
             return Err(ChoiceError::OnlyOutside { subject: self.subject.clone(), volumes });
@@ -86,15 +89,20 @@ impl Timeline {
         if let Target::BeforeRelease(revision) = target
             && let Some(point) = goal.named
         {
-            choice.warnings.extend(self.failure_before(point));
-            choice.warnings.extend(self.point_before(point));
-            // The user has named no revision, and may not expect how far this goes back.
-            if revision.is_none() {
-                let warning = self.repeat_after(point).or_else(|| self.failures_after(point));
-                choice.warnings.extend(warning);
-            }
+            choice.warnings.extend(self.point_warnings(point, *revision));
         }
         Ok(choice)
+    }
+
+    /// Says where a restore point may not be the one that the user means. `revision` is the one they named.
+    fn point_warnings(&self, point: &SavedState, revision: Option<u64>) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.failure_before(point));
+        warnings.extend(self.point_before(point));
+        // The user has named no revision, and may not expect how far this goes back.
+        if revision.is_none() {
+            warnings.extend(self.repeat_after(point).or_else(|| self.failures_after(point)));
+        }
+        warnings
     }
 
     /// The gap of a node that is ready and has a volume with history, but has not answered.
@@ -120,18 +128,21 @@ impl Timeline {
                 choice.unchanged.push(Unchanged { volume: name.clone(), reason });
                 continue;
             };
-            // The managers don't know which data the volume got instead.
+            // The newest state by that time is one that was replaced, and the managers don't know which data the
+            // volume got instead.
             let was_replaced = goal.goes_by_time() && state.kind == History(Replaced);
             if was_replaced && !volume.lineage.records_end_of(state) {
                 let subject = self.subject.clone();
                 return Err(ChoiceError::ReplacedBefore { subject, volume: name.clone() });
             }
-            let node = state.node.or(self.destination(volume, node));
-            choice.states.push(SavedState { node, ..state.clone() });
+            // A backup is on no node, so it goes to the volume's destination.
+            let restored_on = state.node.or(self.destination(volume, node));
+            choice.states.push(SavedState { node: restored_on, ..state.clone() });
         }
         Ok(choice)
     }
 
+    /// The error for a choice in which no volume has a state.
     fn why_no_state(&self, goal: Goal<'_>, node: Option<NodeId>) -> ChoiceError {
         // The user has named both a state and a node, and that node lacks the state.
         if node.is_some()
@@ -159,28 +170,34 @@ impl Timeline {
         }
         let points = choice.states.iter().filter(|it| it.kind == History(Release));
         let Some(point) = points.min_by_key(|it| it.until) else { return Ok(None) };
-        let time = self.find(&point.id)?.until;
-        let has_later_state = choice.states.iter().any(|state| state.until > time);
-        Ok((time < goal.time && has_later_state).then_some(time))
+        // The point as a whole was complete only when its last volume was.
+        let point_time = self.find(&point.id)?.until;
+        let has_later_state = choice.states.iter().any(|state| state.until > point_time);
+        Ok((has_later_state && point_time < goal.time).then_some(point_time))
     }
 
+    /// The newest state of the moment with that id.
     pub(super) fn find(&self, id: &str) -> Result<&SavedState, ChoiceError> {
         Ok(find_state(&self.subject, &self.states, &self.gaps, id)?)
     }
 
     /// The volumes whose backups could change the choice from this timeline, which has none yet.
     pub(super) fn repositories_for(&self, target: &Target, node: Option<NodeId>) -> Vec<String> {
+        // An id that no local state has may be that of a backup, so the error is ignored.
         let goal = self.goal(target).ok();
-        let is_local = goal.is_some_and(|goal| !goal.goes_by_time());
-        if is_local || matches!(target, Target::BeforeRelease(_)) {
+        // No backup is part of a restore point, or of another moment that allows no choice by time.
+        let is_local_moment = goal.is_some_and(|goal| !goal.goes_by_time());
+        if is_local_moment || matches!(target, Target::BeforeRelease(_)) {
             return Vec::new();
         }
+        // If the local states allow no choice, nothing is chosen.
         let chosen = self.choose(target, node).unwrap_or_default().states;
         let mut names = BTreeSet::from_iter(self.needing_backups(&chosen));
         for state in &chosen {
-            let is_distant = goal.is_some_and(|it| it.time.since(state.until) > CLOSE_ENOUGH);
-            let last_backup = self.volumes.get(&state.volume).and_then(|it| it.last_backup);
-            if is_distant && last_backup > Some(state.until) {
+            // The history has been thinned around that time, so a backup may be closer.
+            let is_distant = goal.is_some_and(|goal| goal.time.since(state.until) > CLOSE_ENOUGH);
+            let last_backup = self.volumes.get(&state.volume).and_then(|volume| volume.last_backup);
+            if is_distant && last_backup.is_some_and(|taken_at| taken_at > state.until) {
                 names.insert(state.volume.clone());
             }
         }
@@ -196,16 +213,19 @@ impl Timeline {
             if volume.has_history && chosen.iter().any(is_own) {
                 continue;
             }
-            // A volume that was created again has no record of its predecessor's backups.
-            let is_younger =
-                |state: &SavedState| state.volume != *name && volume.created_at > Some(state.until);
-            if volume.last_backup.is_some() || chosen.iter().all(is_younger) {
+            // A volume that is younger than the other volumes' states may have been created again. It then has no
+            // record of its predecessor's backups.
+            let may_have_predecessor = chosen.iter().all(|state| {
+                state.volume != *name && volume.created_at.is_some_and(|at| at > state.until)
+            });
+            if volume.last_backup.is_some() || may_have_predecessor {
                 needy.push(name.clone());
             }
         }
         needy
     }
 
+    /// The `node` that the user has named, if it applies to this volume.
     fn destination(&self, volume: &TimelineVolume, node: Option<NodeId>) -> Option<NodeId> {
         let answers = volume.is_node_ready && self.node_gap(volume.node).is_none();
         // In a stack, a volume stays on its own node while that node answers.
@@ -215,6 +235,7 @@ impl Timeline {
         node
     }
 
+    /// Looks up the state that the target names, if it names one.
     fn goal(&self, target: &Target) -> Result<Goal<'_>, ChoiceError> {
         let named = match target {
             Target::At(time) => return Ok(Goal { time: *time, named: None }),
@@ -226,12 +247,17 @@ impl Timeline {
 
     /// The states that each volume may go back to. Volumes without one are left out.
     fn candidates(&self, goal: Goal<'_>, node: Option<NodeId>) -> Candidates<'_> {
-        let named = self.states.iter().filter(|it| goal.names(it) && it.is_whole());
-        let named = BTreeSet::from_iter(named.map(|it| &it.volume));
-        let live = self.states.iter().filter(|it| self.was_live(it, goal.time));
-        // A node that is cut off keeps taking snapshots of a copy that a reset or an adoption has replaced.
-        let generations = BTreeSet::from_iter(live.filter_map(|it| it.generation));
-        let newest_generations = BTreeMap::from_iter(generations);
+        let named_states = self.states.iter().filter(|state| goal.names(state) && state.is_whole());
+        let volumes_in_moment = BTreeSet::from_iter(named_states.map(|state| &state.volume));
+        // A node that is cut off keeps taking snapshots of a copy that a reset or an adoption has replaced. So only
+        // the newest generation of each volume counts.
+        let mut newest_generations = BTreeMap::new();
+        for state in self.states.iter().filter(|state| self.was_live(state, goal.time)) {
+            if let Some((id, number)) = state.generation {
+                let newest = newest_generations.entry(id).or_insert(number);
+                *newest = number.max(*newest);
+            }
+        }
         let is_newest_generation = |state: &SavedState| {
             state.generation.is_none_or(|(id, number)| newest_generations.get(&id) == Some(&number))
         };
@@ -244,13 +270,13 @@ impl Timeline {
             }
             // The user has chosen a node, and this state is on another one.
             let wanted = self.destination(volume, node);
-            if wanted.zip(state.node).is_some_and(|(wanted, holder)| wanted != holder) {
+            if wanted.is_some() && state.node.is_some() && state.node != wanted {
                 continue;
             }
-            // The volumes of one task get the same moment. But they are removed one by one.
-            let follows_mate = volume.mates.iter().any(|mate| named.contains(mate))
-                && goal.named.is_some_and(|it| it.kind != History(Removed));
-            let fits = if named.contains(&state.volume) || follows_mate {
+            // The volumes of one task get the same moment. A removal is the exception: they are removed one by one.
+            let follows_mate = volume.mates.iter().any(|mate| volumes_in_moment.contains(mate))
+                && goal.named.is_some_and(|named| named.kind != History(Removed));
+            let fits = if volumes_in_moment.contains(&state.volume) || follows_mate {
                 goal.names(state)
             } else {
                 self.fits_time(state, volume, goal) && is_newest_generation(state)
@@ -284,6 +310,7 @@ impl Timeline {
         self.was_live(state, goal.time)
     }
 
+    /// Why the volume has no state for the goal, and so keeps its data.
     fn why_unchanged(
         &self,
         name: &str,
@@ -321,9 +348,11 @@ impl Timeline {
     /// False for a volume that was created after the goal, or that is removed.
     fn existed_at(&self, volume: &TimelineVolume, goal: Goal<'_>) -> bool {
         // A release creates its new volumes a moment before its restore point is taken.
-        let revision = goal.named.and_then(|it| it.revision).map(|it| it.number.saturating_add(1));
-        let release = self.deployments.iter().find(|it| Some(it.revision) == revision);
-        let time = release.map_or(goal.time, |it| it.created_at.min(goal.time));
+        let saved_revision = goal.named.and_then(|state| state.revision);
+        let next_number = saved_revision.map(|revision| revision.number.saturating_add(1));
+        let next_release =
+            self.deployments.iter().find(|release| Some(release.revision) == next_number);
+        let time = next_release.map_or(goal.time, |release| release.created_at.min(goal.time));
         volume.created_at.is_some_and(|created_at| created_at < time)
     }
 }
@@ -337,16 +366,28 @@ fn pick<'t>(
     volume: &TimelineVolume,
     candidates: &Candidates<'t>,
 ) -> Option<&'t SavedState> {
-    let is_shared = |state: &SavedState| {
-        let mut mates = volume.mates.iter().filter_map(|it| candidates.get(it.as_str()));
-        // Volumes are removed one by one, but only after their writers have stopped.
-        matches!(state.kind, History(Removed | Replaced))
-            || mates.all(|all| {
-                all.iter().any(|it| it.node == state.node && it.moment() == state.moment())
-            })
-    };
     let own = candidates.get(name)?.iter().copied();
-    own.max_by_key(|it| (is_shared(it), it.until, it.node == volume.node, it.node))
+    own.max_by_key(|state| {
+        let is_on_own_node = state.node == volume.node;
+        // The node's id only breaks ties.
+        (is_shared_with_mates(state, volume, candidates), state.until, is_on_own_node, state.node)
+    })
+}
+
+/// Whether each of the volume's mates that has any candidate has one of the same moment on the same node.
+fn is_shared_with_mates(
+    state: &SavedState,
+    volume: &TimelineVolume,
+    candidates: &Candidates<'_>,
+) -> bool {
+    // Volumes are removed or replaced one by one, but only after their writers have stopped.
+    if matches!(state.kind, History(Removed | Replaced)) {
+        return true;
+    }
+    let mut states_by_mate = volume.mates.iter().filter_map(|mate| candidates.get(mate.as_str()));
+    states_by_mate.all(|states| {
+        states.iter().any(|other| other.node == state.node && other.moment() == state.moment())
+    })
 }
 
 /// A volume that was removed by the requested time stays so, unless that leaves nothing to restore.

@@ -131,8 +131,10 @@ impl Timeline {
         }
     }
 
+    /// Combines the request's states with what the managers know about the subject's volumes and releases.
     fn of(view: &Snapshot, request: &ChoiceRequest, may_read: &dyn Fn(&str) -> bool) -> Self {
         let mut timeline = Self::new(request.subject.clone());
+        // Only a stack that the caller may see has services here.
         let mut services = BTreeMap::new();
         if let Subject::Stack(stack) = &request.subject
             && may_read(stack)
@@ -153,6 +155,7 @@ impl Timeline {
             if is_own {
                 timeline.volumes.insert(name.to_owned(), describe(view, status));
             } else if status.services.iter().any(|it| services.contains_key(it.as_str())) {
+                // The stack mounts it, but doesn't own it.
                 let exclusion = Some(UnchangedReason::External);
                 let volume = TimelineVolume { exclusion, ..describe(view, status) };
                 timeline.volumes.insert(name.to_owned(), volume);
@@ -163,6 +166,7 @@ impl Timeline {
         timeline
     }
 
+    /// Adds the states, and an entry for each removed volume among them.
     fn add(&mut self, states: impl Iterator<Item = SavedState>) {
         for state in states {
             self.volumes.entry(state.volume.clone()).or_default();
@@ -177,18 +181,21 @@ impl Timeline {
         outside.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Why that node has not listed its history; `None` if it has.
     fn node_gap(&self, node: Option<NodeId>) -> Option<&Gap> {
         self.gaps.iter().find(|gap| matches!(gap, Gap::Node { id, .. } if Some(*id) == node))
     }
 }
 
+/// What a choice needs to know about a volume that exists.
 fn describe(view: &Snapshot, status: &VolumeStatus) -> TimelineVolume {
     let volume = &*status.volume;
     let group = VolumeGroup::of(view, volume);
-    let mates = group.volumes.iter().filter(|it| it.id != volume.id && it.node == volume.node);
+    let mates =
+        group.volumes.iter().filter(|other| other.id != volume.id && other.node == volume.node);
     let node = status.node.and_then(|id| view.node(&id));
     let warning = volume.activity.release_point.as_ref().and_then(|it| it.warning.as_ref());
-    let backup = volume.activity.last_backup.as_ref().filter(|it| !it.is_partial);
+    let full_backup = volume.activity.last_backup.as_ref().filter(|backup| !backup.is_partial);
     TimelineVolume {
         created_at: Some(volume.meta.wall_created_at()),
         stack: volume.stack.clone(),
@@ -196,7 +203,7 @@ fn describe(view: &Snapshot, status: &VolumeStatus) -> TimelineVolume {
         is_node_ready: node.is_some_and(|it| it.status.state == NodeState::Ready),
         mates: mates.map(|it| it.name().to_owned()).collect(),
         has_history: group.history().is_some(),
-        last_backup: backup.map(|it| it.taken_at),
+        last_backup: full_backup.map(|backup| backup.taken_at),
         lacks_last_point: matches!(warning, Some(OperationWarning::NoRestorePoint { .. })),
         exclusion: (volume.scope == VolumeScope::PerNode).then_some(UnchangedReason::PerNode),
         lineage: Lineage::of(volume),

@@ -39,17 +39,20 @@ fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[&S
     }
 }
 
-/// `None` if the deployment has changed a spec.
+/// How the deployment has repeated the one before it; `None` if it has changed a spec.
 fn repeat_of(deployment: &DeploymentView, services: &[&Service]) -> Option<Repeat> {
     if !deployment.services.iter().all(|entry| is_unchanged(entry, deployment, services)) {
         return None;
     }
-    let mut rerun = deployment.services.iter().filter(|it| it.action == DeployAction::Update);
-    let reads_host = rerun.any(|entry| {
-        let mut named = services.iter().filter(|it| it.spec.annotations.name == entry.name);
-        named.any(|service| has_host_files(service))
-    });
-    Some(if reads_host { Repeat::FromHostFolder } else { Repeat::Certain })
+    // No spec has changed, so each update only made its tasks run again.
+    for rerun in deployment.services.iter().filter(|entry| entry.action == DeployAction::Update) {
+        let mut named =
+            services.iter().filter(|service| service.spec.annotations.name == rerun.name);
+        if named.any(|service| has_host_files(service)) {
+            return Some(Repeat::FromHostFolder);
+        }
+    }
+    Some(Repeat::Certain)
 }
 
 impl Timeline {
@@ -58,10 +61,9 @@ impl Timeline {
     pub(super) fn find_repeats(&mut self, services: &[&Service]) {
         for deployment in self.deployments.iter().filter(|it| !it.is_rollback) {
             // After a rollback, the same files bring the undone migration back.
-            let follows_deploy = self
-                .deployments
-                .iter()
-                .any(|it| it.revision + 1 == deployment.revision && !it.is_rollback);
+            let follows_deploy = self.deployments.iter().any(|previous| {
+                previous.revision + 1 == deployment.revision && !previous.is_rollback
+            });
             if follows_deploy && let Some(repeat) = repeat_of(deployment, services) {
                 self.repeats.insert(deployment.revision, repeat);
             }
@@ -70,36 +72,45 @@ impl Timeline {
 
     /// A state of the last restore point of that revision, or else of the one before the last release.
     pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, ChoiceError> {
-        let point = match revision {
+        let found = match revision {
             Some(number) => self.point_of(number),
             None => self.point_before_last_release()?,
         };
-        let point = point.ok_or_else(|| ChoiceError::NoRestorePoint {
-            subject: self.subject.clone(),
-            which: match revision {
+        let Some(point) = found else {
+            let which = match revision {
                 Some(number) => format!("of revision {number}"),
                 None => "from before its last release".to_owned(),
-            },
-            gaps: self.gaps.clone(),
-        })?;
+            };
+            let subject = self.subject.clone();
+            return Err(ChoiceError::NoRestorePoint { subject, which, gaps: self.gaps.clone() });
+        };
         // A repeated command must not set aside all that was written since the first one.
-        let mut later = self.states.iter().filter(|it| it.from > point.until);
-        let last = self.deployments.iter().max_by_key(|it| it.revision);
-        let has_returned =
-            |number| last.is_some_and(|it| it.is_rollback && it.target_revision == number);
-        if revision.is_none_or(has_returned)
-            && later.any(|it| it.kind == StateKind::History(SnapshotReason::Replaced))
-        {
+        let may_be_repeated = revision.is_none_or(|number| self.has_just_rolled_back_to(number));
+        if may_be_repeated && self.was_restored_after(point) {
             let id = short_id(&point.id).to_owned();
             return Err(ChoiceError::RestoredSince { stack: point.stack.clone(), id });
         }
         Ok(point)
     }
 
+    /// Whether the newest deployment is a rollback to that revision.
+    fn has_just_rolled_back_to(&self, revision: u64) -> bool {
+        let newest = self.deployments.iter().max_by_key(|deployment| deployment.revision);
+        newest.is_some_and(|newest| newest.is_rollback && newest.target_revision == revision)
+    }
+
+    /// Whether a restore has replaced the data of a volume since that point.
+    fn was_restored_after(&self, point: &SavedState) -> bool {
+        let mut later = self.states.iter().filter(|state| state.from > point.until);
+        later.any(|state| state.kind == StateKind::History(SnapshotReason::Replaced))
+    }
+
+    /// The states that were saved before releases.
     fn points(&self) -> impl Iterator<Item = &SavedState> {
         self.states.iter().filter(|it| it.kind == StateKind::History(SnapshotReason::Release))
     }
 
+    /// The last restore point with the data of that revision.
     fn point_of(&self, revision: u64) -> Option<&SavedState> {
         let own = self
             .points()
@@ -107,16 +118,19 @@ impl Timeline {
         own.max_by_key(|it| it.until).or_else(|| self.shared_point(revision))
     }
 
+    /// The point for a user who names no revision. Fails if it is unclear which deployment was the last release.
     fn point_before_last_release(&self) -> Result<Option<&SavedState>, ChoiceError> {
         if let Some(last) = self.last_release() {
-            // The release may have failed before, and its first attempt has done the damage.
+            // Other failed releases lie between the last good revision and this one. The first of them may have
+            // done the damage.
             if let Some(good) = last.data_undo_revision
                 && good + 1 < last.revision
                 && let Some(point) = self.point_of(good)
             {
                 return Ok(Some(point));
             }
-            // Either guess could be wrong: one keeps the damage, the other sets good writes aside.
+            // It only ran files from a host folder again, which may or may not have changed. Either guess
+            // could be wrong: one keeps the damage, the other sets good writes aside.
             if last.state == DeploymentState::Completed
                 && self.repeats.get(&last.revision) == Some(&Repeat::FromHostFolder)
             {
@@ -127,10 +141,12 @@ impl Timeline {
         Ok(self.points().filter(|it| self.precedes_last_release(it)).max_by_key(|it| it.until))
     }
 
+    /// The newest deployment that is neither a rollback nor a repeat.
     fn last_release(&self) -> Option<&DeploymentView> {
         self.deployments.iter().rfind(|it| !it.is_rollback && !self.is_repeat(it.revision))
     }
 
+    /// Whether that revision is known to have run only the same code again.
     fn is_repeat(&self, revision: u64) -> bool {
         self.repeats.get(&revision) == Some(&Repeat::Certain)
     }
@@ -139,13 +155,19 @@ impl Timeline {
     pub(super) fn failures_after(&self, point: &SavedState) -> Option<String> {
         let good = self.deployment_of(point)?.revision;
         let last = self.last_release()?;
-        if last.data_undo_revision != Some(good) || good + 1 >= last.revision {
+        // The point is not the one before a series of failed releases.
+        if last.data_undo_revision != Some(good) {
+            return None;
+        }
+        let first_failed = good + 1;
+        // Only one release has failed, which is what the user expects to undo.
+        if first_failed >= last.revision {
             return None;
         }
         Some(format!(
             "revisions {} to {} have all failed, and are all undone; to undo only the last one, use \
              --revision {}",
-            good + 1,
+            first_failed,
             last.revision,
             last.revision - 1
         ))
@@ -155,15 +177,16 @@ impl Timeline {
     /// pending. `revision` then has no point of its own.
     fn shared_point(&self, revision: u64) -> Option<&SavedState> {
         let next = self.deployments.iter().find(|it| it.revision == revision.saturating_add(1))?;
-        let shared = self.states.iter().filter(|point| {
-            point.kind == StateKind::History(SnapshotReason::Release)
-                && next.created_at <= point.from
-                && self.deployment_of(point).is_some_and(|it| it.revision < revision)
+        let shared = self.points().filter(|point| {
+            let is_after_next_was_written = next.created_at <= point.from;
+            is_after_next_was_written
+                && self.deployment_of(point).is_some_and(|saved| saved.revision < revision)
         });
         shared.max_by_key(|it| it.until)
     }
 
-    /// Rollbacks and repeats are no releases: after them, the user still means the data before the bad release.
+    /// Whether the point has the data from just before the last release. Rollbacks and repeats are no releases:
+    /// after them, the user still means the data before the bad release.
     fn precedes_last_release(&self, point: &SavedState) -> bool {
         // The last release started without a restore point, so this one is of an older release.
         if self.volumes.get(&point.volume).is_some_and(|it| it.lacks_last_point) {
@@ -173,8 +196,9 @@ impl Timeline {
             // `docker stack deploy` records no deployments.
             return self.deployments.is_empty() && point.revision.is_none();
         };
-        let later = self.deployments.iter().filter(|it| it.revision > own.revision);
-        let mut later = later.filter(|it| !self.is_repeat(it.revision));
+        let mut later = self.deployments.iter().filter(|deployment| {
+            deployment.revision > own.revision && !self.is_repeat(deployment.revision)
+        });
         let next = own.revision + 1;
         // The point was taken for a repeat, and no release has followed.
         if self.is_repeat(next) && later.clone().all(|it| it.is_rollback) {
@@ -192,9 +216,11 @@ impl Timeline {
 
     /// Warns that the point is also before the last repeat, whose run of a migration may be the mistake.
     pub(super) fn repeat_after(&self, point: &SavedState) -> Option<String> {
-        let own = self.deployment_of(point)?.revision;
+        // The point was taken for the revision after the one whose data it has.
+        let taken_for = self.deployment_of(point)?.revision + 1;
+        let mut revisions = self.repeats.keys().copied();
         let repeat =
-            self.repeats.keys().copied().rfind(|it| self.is_repeat(*it) && *it > own + 1)?;
+            revisions.rfind(|&revision| revision > taken_for && self.is_repeat(revision))?;
         Some(format!(
             "revision {repeat} deployed the same files again, so the release that first brought them is \
              undone too; to undo only what revision {repeat} ran again, use --revision {}",
@@ -205,10 +231,12 @@ impl Timeline {
     /// Warns of an earlier point that may be the one before the mistake. Each change of a single service
     /// gets its own, also `swarm service rollback`.
     pub(super) fn point_before(&self, point: &SavedState) -> Option<String> {
-        let same = self.states.iter().filter(|it| {
-            it.kind == point.kind && it.revision == point.revision && it.id != point.id
+        let of_same_revision = self.states.iter().filter(|state| {
+            state.kind == point.kind && state.revision == point.revision && state.id != point.id
         });
-        let earlier = same.filter(|it| it.until < point.from).max_by_key(|it| it.until)?;
+        let earlier = of_same_revision
+            .filter(|state| state.until < point.from)
+            .max_by_key(|state| state.until)?;
         Some(format!(
             "a service was also changed {} before this restore point: to go back before that \
              change, run `swarm stack restore {} --snapshot {}`",
@@ -220,18 +248,26 @@ impl Timeline {
 
     /// Warns if the point was taken after another failed release, as when a bad migration was tried twice.
     pub(super) fn failure_before(&self, point: &SavedState) -> Option<String> {
-        let has_completed = |it: &&DeploymentView| it.state == DeploymentState::Completed;
-        let failed = self.deployment_of(point).filter(|it| !has_completed(it))?.revision;
-        let completed = self.deployments.iter().filter(has_completed).map(|it| it.revision);
-        let earlier = completed.filter(|it| *it < failed).max();
-        let earlier = earlier.filter(|it| self.restore_point(Some(*it)).is_ok());
-        let advice = earlier.map(|it| format!("; to go back before it, use --revision {it}"));
-        Some(format!(
-            "revision {failed} did not complete, and this restore point has what it wrote{}",
-            advice.unwrap_or_default()
-        ))
+        let saved = self.deployment_of(point)?;
+        if saved.state == DeploymentState::Completed {
+            return None;
+        }
+        let failed = saved.revision;
+        let mut warning =
+            format!("revision {failed} did not complete, and this restore point has what it wrote");
+        let completed_before = self.deployments.iter().filter(|deployment| {
+            deployment.state == DeploymentState::Completed && deployment.revision < failed
+        });
+        // The advice is given only if the command would work.
+        if let Some(good) = completed_before.map(|deployment| deployment.revision).max()
+            && self.restore_point(Some(good)).is_ok()
+        {
+            warning.push_str(&format!("; to go back before it, use --revision {good}"));
+        }
+        Some(warning)
     }
 
+    /// The deployment whose data the state has.
     fn deployment_of(&self, state: &SavedState) -> Option<&DeploymentView> {
         let id = state.revision?.deployment;
         self.deployments.iter().find(|it| it.id == id)

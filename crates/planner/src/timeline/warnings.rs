@@ -41,11 +41,12 @@ fn other_revision(choice: &Choice, state: &SavedState) -> Option<String> {
 }
 
 impl Timeline {
-    /// `time` is the one that the user wants to go back to.
+    /// All warnings about the choice. `time` is the one that the user wants to go back to.
     pub(super) fn warnings(&self, choice: &Choice, time: Timestamp) -> Vec<String> {
         let mut warnings = Vec::new();
-        let is_removed = self.volumes.values().all(|it| it.created_at.is_none());
-        if is_removed && matches!(self.subject, Subject::Stack(_)) {
+        // Only a volume that exists has a time of creation.
+        let are_all_removed = self.volumes.values().all(|volume| volume.created_at.is_none());
+        if are_all_removed && matches!(self.subject, Subject::Stack(_)) {
             warnings.push(
                 "removed volumes without history are not listed: restore their backups with `swarm \
                  volume restore VOLUME`"

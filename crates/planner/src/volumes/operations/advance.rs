@@ -26,6 +26,7 @@ pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often an automatic failover checks whether the previous failover has placed its tasks.
 const TURN_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The next step of a running operation. It may be withdrawn, change its kind, fail, or continue in its phase.
 pub(super) fn step(
     builder: &mut PlanBuilder<'_>,
     running: &Running<'_>,
@@ -57,6 +58,7 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
     if let Some(node) = nodes.find(|node| view.is_down(*node)) {
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
+    // The other kinds, such as a restore, also work while the current copy is lost.
     let needs_source = operation.kind.is_transfer()
         || matches!(
             operation.kind,
@@ -65,24 +67,29 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
     if !needs_source {
         return None;
     }
-    running
-        .volumes
-        .iter()
-        .find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.into()))
+    for (volume, _) in &running.volumes {
+        if let Err(fault) = locate(view, volume, |_| true) {
+            return Some(fault.into());
+        }
+    }
+    None
 }
 
+/// The phase `Stopping`: stops the volumes' tasks, and waits until none can write. Then begins the last pass, or
+/// switches to the new copies.
 fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: AddSpecs) -> Step {
     let view = builder.view;
     let now = builder.now;
     let operation = running.operation;
     let has_last_pass = operation.kind.has_last_pass();
-    // A move or a conversion completes its copies only after the tasks have ended.
+    // Don't stop tasks for a copy that is gone. A move or a conversion completes its copies only later.
     if !has_last_pass && let Some(fault) = running.missing_copy(view) {
         return Step::Decide(running.fail(fault, now));
     }
     let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
     let timeout = stop_timeout(view, &tasks);
     let deadline = operation.stopping_since.unwrap_or(now).after(timeout);
+    // A last pass needs the node anyway, so it waits for each task's confirmation instead of its lease.
     let (unreachable, reachable): (Vec<&Task>, Vec<&Task>) =
         tasks.iter().partition(|task| !has_last_pass && is_unreachable(view, task));
     let safe_at = match all_fenced_at(builder, running, &unreachable) {
@@ -93,8 +100,9 @@ fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
         return step;
     }
     if let Err(over) = check_disruption(view, &stop(running, &tasks).changes, now) {
-        // The second half of the time is for the stop itself.
-        if deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
+        // The budget gets half of `STOP_TIMEOUT` to recover. The remaining time is for the stop itself.
+        let needed_for_stop = timeout - STOP_TIMEOUT / 2;
+        if deadline.since(now) > needed_for_stop {
             return Step::Wait(Some(now.after(RETRY)));
         }
         let advice =
@@ -127,8 +135,15 @@ fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
     if awaits_lease {
         return Step::Wait(Some(safe_at));
     }
-    // Nothing writes any more. A move or a conversion now copies the last changes.
-    if has_last_pass {
+    after_stop(builder, running, add_specs)
+}
+
+/// The step once nothing writes to the volumes any more.
+fn after_stop(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: AddSpecs) -> Step {
+    let view = builder.view;
+    let now = builder.now;
+    // A move or a conversion now copies the last changes.
+    if running.operation.kind.has_last_pass() {
         return Step::Decide(running.enter(OperationPhase::Finishing, now));
     }
     if awaits_turn(view, running, now) {
@@ -160,6 +175,7 @@ fn all_fenced_at(
     Ok(safe_at)
 }
 
+/// Makes the new copies current. For a stack's restore, the same decision brings back the earlier specs.
 fn switch(
     builder: &mut PlanBuilder<'_>,
     running: &Running<'_>,
@@ -168,9 +184,15 @@ fn switch(
     let view = builder.view;
     let now = builder.now;
     let mut switch = running.switch(view, now);
-    // A node that returns during the wait renews its leases, and has all writes.
-    let homes = running.volumes.iter().filter_map(|(volume, _)| volume.node);
-    switch.expect.extend(homes.filter(|it| view.is_down(*it)).map(|it| builder.unchanged(it)));
+    // An old node that is down must still be so at the commit. If it returns, it renews its leases, and has all
+    // writes.
+    for (volume, _) in &running.volumes {
+        if let Some(old_node) = volume.node
+            && view.is_down(old_node)
+        {
+            switch.expect.push(builder.unchanged(old_node));
+        }
+    }
     add_specs(builder, running.operation, switch).unwrap_or_else(|fault| running.fail(fault, now))
 }
 
@@ -183,6 +205,7 @@ fn stop_timeout(view: &Snapshot, tasks: &[&Task]) -> Duration {
     STOP_TIMEOUT.saturating_add(needed.max().unwrap_or_default())
 }
 
+/// Orders those of the tasks to stop that have no such order yet.
 fn stop(running: &Running<'_>, tasks: &[&Task]) -> VolumeDecision {
     let mut decision = VolumeDecision::default();
     decision.expect_unchanged(running.first);
@@ -195,6 +218,7 @@ fn stop(running: &Running<'_>, tasks: &[&Task]) -> VolumeDecision {
     decision
 }
 
+/// The fault for an unreachable task that no lease will stop.
 pub(super) fn needs_force(view: &Snapshot, task: &Task) -> OperationFault {
     let service = task.template.service_annotations.name.clone();
     let node = task.node.map(|node| node_name(view, node)).unwrap_or_default();

@@ -24,11 +24,14 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if volume.policy().auto_failover.is_none() || !is_down {
         return Step::Wait(None);
     }
-    let is_idle = |allowed: &Allowed<'_>| allowed.volumes.iter().all(|it| it.operation().is_none());
-    let Some(allowed) = assess(view, volume, now).ok().filter(is_idle) else {
-        // No event of the volume says that the standby node has room again.
+    let Ok(allowed) = assess(view, volume, now) else {
+        // The obstacle may end without an event of the volume, as when the standby node has room again.
         return Step::Wait(Some(now.after(RETRY)));
     };
+    // The group has an operation, which may be this failover.
+    if allowed.volumes.iter().any(|member| member.operation().is_some()) {
+        return Step::Wait(Some(now.after(RETRY)));
+    }
     if allowed.starts_at > now {
         return Step::Wait(Some(allowed.starts_at));
     }
@@ -47,8 +50,12 @@ pub(super) fn withdraw(
     running: &Running<'_>,
     now: ClusterTime,
 ) -> Option<VolumeDecision> {
-    let is_due = || assess(view, running.first, now).is_ok_and(|it| it.starts_at <= now);
-    if !is_automatic(running.operation) || is_due() {
+    if !is_automatic(running.operation) {
+        return None;
+    }
+    let is_still_due =
+        assess(view, running.first, now).is_ok_and(|allowed| allowed.starts_at <= now);
+    if is_still_due {
         return None;
     }
     let mut decision = VolumeDecision::default();
@@ -103,10 +110,13 @@ pub(super) fn lost_writes(
     Some(LostWrites { node: allowed.source.id, since: allowed.standby.wall_taken_at(), until })
 }
 
-/// Records the lost writes with the old copy of that generation.
+/// Records the lost writes with the old copy of that generation, and forgets the outcome of the last round.
 pub(super) fn record_loss(activity: &mut VolumeActivity, generation: u64, lost: LostWrites) {
-    let old_copies = activity.old_copies.iter_mut().filter(|it| it.generation == generation);
-    old_copies.for_each(|it| it.lost_writes = Some(lost));
+    for old_copy in &mut activity.old_copies {
+        if old_copy.generation == generation {
+            old_copy.lost_writes = Some(lost);
+        }
+    }
     // A round that the loss of the node has ended must not delay the new standby copy.
     activity.outcomes.retain(|it| it.kind != Standby);
 }

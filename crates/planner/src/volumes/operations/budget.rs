@@ -9,7 +9,8 @@ use super::running::VolumeDecision;
 use crate::plan::disruption::{Outlook, OverBudget, check_disruption, stop_order};
 use crate::volumes::group::{is_unreachable, tasks_of};
 
-/// Checks the `decision` that starts a user's operation on these volumes.
+/// Checks the `decision` that starts a user's operation on these volumes against the disruption budgets. With
+/// `--force`, an exceeded budget only adds a warning.
 pub(super) fn admit(
     view: &Snapshot,
     request: &OperationRequest,
@@ -25,16 +26,16 @@ pub(super) fn admit(
         }
         Err(over) => Some(over),
     };
-    match over {
-        Some(over) if !request.force => return Err(over.fault("add --force").into()),
-        Some(over) => decision.warnings.push(over.warning()),
-        None => {}
+    let Some(over) = over else { return Ok(()) };
+    if !request.force {
+        return Err(over.fault("add --force").into());
     }
+    decision.warnings.push(over.warning());
     Ok(())
 }
 
-/// The tasks stop only after the first copy, and the leader asks again then. Checking now avoids a wasted
-/// copy.
+/// The budget that will keep the volumes' tasks from stopping, unless it may recover by itself. They stop only
+/// after the first copy, and the leader asks again then. Checking now avoids a wasted copy.
 fn blocked_stop(view: &Snapshot, volumes: &[&Volume], now: ClusterTime) -> Option<OverBudget> {
     let mut tasks = tasks_of(view, volumes.iter().copied());
     tasks.retain(|task| !is_unreachable(view, task));
@@ -65,8 +66,9 @@ pub(super) fn has_turn(
             _ => false,
         }
     };
-    let Ok(members) = check_disruption(view, &decision.changes, now) else { return false };
-    !members.iter().any(|member| comes_first(member.object))
+    // The check names the tasks and volumes of the members that share the budget.
+    let Ok(rivals) = check_disruption(view, &decision.changes, now) else { return false };
+    !rivals.iter().any(|rival| comes_first(rival.object))
 }
 
 /// Whether a new task is ready in the slot of `old`, and only waits for its order to start.

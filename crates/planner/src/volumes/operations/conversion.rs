@@ -25,18 +25,25 @@ pub(super) fn delayed_until(
     group: &VolumeGroup<'_>,
     now: ClusterTime,
 ) -> Option<ClusterTime> {
-    let volumes = group.to_convert(view);
-    let tasks = tasks_of(view, volumes.iter().copied());
-    let stops = Vec::from_iter(tasks.iter().map(|it| stop_order(it, Reason::VolumeOperation)));
-    let must_wait = is_changing(view, group)
-        || group.volumes.iter().any(|it| it.operation().is_some())
-        || check_disruption(view, &stops, now).is_err();
-    let retries = volumes.iter().filter_map(|it| retry::conversion_at(it));
-    // Without a task, the conversion interrupts no program that is still initializing its files.
-    let in_use = if tasks.is_empty() { &[][..] } else { &group.volumes };
-    let starts = in_use.iter().filter_map(|it| initializes_until(view, it, INIT_PERIOD, now));
-    let poll = must_wait.then(|| now.after(POLL_INTERVAL));
-    retries.chain(starts).chain(poll).max().filter(|at| *at > now)
+    let to_convert = group.to_convert(view);
+    let tasks = tasks_of(view, to_convert.iter().copied());
+    // An earlier attempt has failed or given way.
+    let mut until = to_convert.iter().filter_map(|volume| retry::conversion_at(volume)).max();
+    // The stop must not interrupt a program that is still initializing its files.
+    if !tasks.is_empty() {
+        for volume in &group.volumes {
+            until = until.max(initializes_until(view, volume, INIT_PERIOD, now));
+        }
+    }
+    // Nobody knows when a release, another operation or a disruption ends, so the conversion polls.
+    let stops = Vec::from_iter(tasks.iter().map(|task| stop_order(task, Reason::VolumeOperation)));
+    if is_changing(view, group)
+        || group.volumes.iter().any(|volume| volume.operation().is_some())
+        || check_disruption(view, &stops, now).is_err()
+    {
+        until = until.max(Some(now.after(POLL_INTERVAL)));
+    }
+    until.filter(|at| *at > now)
 }
 
 /// True during a start, a rollout or a migration that involves the group's services.
@@ -92,13 +99,17 @@ pub(super) fn withdraw(
         return None;
     }
     let group = VolumeGroup::of(view, running.first);
-    let is_needless =
-        group.wanted_storage(view).is_none_or(|it| Some(it) == storage(view, running.first));
+    // The labels no longer ask for any storage, or for the one that the volume has.
+    let is_needless = group
+        .wanted_storage(view)
+        .is_none_or(|wanted| Some(wanted) == storage(view, running.first));
     let gives_way = match running.operation.phase {
         OperationPhase::Copying => is_needless,
         OperationPhase::Stopping => {
             let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
-            tasks.iter().any(|it| it.wanted()) && (is_needless || is_changing(view, &group))
+            // Once the tasks have their order to stop, the conversion runs to its end.
+            let is_before_stop = tasks.iter().any(|task| task.wanted());
+            is_before_stop && (is_needless || is_changing(view, &group))
         }
         OperationPhase::Preparing | OperationPhase::Freezing | OperationPhase::Finishing => false,
     };
@@ -109,6 +120,7 @@ pub(super) fn withdraw(
     for &(volume, operation) in &running.volumes {
         let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
         obsolete::leave_unfinished(&mut activity, operation);
+        // It has given way to a release, and starts again later.
         if !is_needless {
             retry::record_giving_way(operation, now, &mut activity);
         }

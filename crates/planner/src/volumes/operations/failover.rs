@@ -56,12 +56,18 @@ pub(super) fn follow_source(
     now: ClusterTime,
 ) -> Option<VolumeDecision> {
     let Operation { id, kind, failover_began_as, node, force, .. } = *running.operation;
-    if failover_began_as != Some(kind) || view.is_down(node) {
+    // It is not a user's failover, or has already changed its kind once.
+    if failover_began_as != Some(kind) {
         return None;
     }
-    let kind = match kind {
-        Failover if running.volumes.iter().all(|(it, _)| is_readable(view, it)) => Move,
-        // The user was promised all writes, and only `--force` gives them up.
+    // Both kinds need the standby node.
+    if view.is_down(node) {
+        return None;
+    }
+    let new_kind = match kind {
+        // The source has returned, so no write needs to be lost.
+        Failover if running.volumes.iter().all(|(volume, _)| is_readable(view, volume)) => Move,
+        // The source has failed. The user was promised all writes, and only `--force` gives them up.
         Move if force && fault(view, running).is_some() && can_use_standby(view, running) => {
             Failover
         }
@@ -69,12 +75,13 @@ pub(super) fn follow_source(
     };
     let mut decision = VolumeDecision::default();
     for &(volume, _) in &running.volumes {
-        let fresh = OperationRequest::new(id, kind, volume.name()).operation(volume, node, now);
+        let fresh = OperationRequest::new(id, new_kind, volume.name()).operation(volume, node, now);
         decision.set(volume, volume.activity.with(Operation { failover_began_as, force, ..fresh }));
     }
     Some(decision)
 }
 
+/// Whether the group has a complete standby copy on a node that is not down.
 fn can_use_standby(view: &Snapshot, running: &Running<'_>) -> bool {
     let standby = running.first.activity.standby.as_ref();
     standby.is_some_and(|it| !view.is_down(it.node))
@@ -87,8 +94,9 @@ pub(super) fn with_advice(
     running: &Running<'_>,
     fault: OperationFault,
 ) -> OperationFault {
-    let is_move = running.operation.failover_began_as.is_some() && running.operation.kind == Move;
-    if !is_move || !can_use_standby(view, running) {
+    let is_failover_as_move =
+        running.operation.failover_began_as.is_some() && running.operation.kind == Move;
+    if !is_failover_as_move || !can_use_standby(view, running) {
         return fault;
     }
     let Some(source) = running.first.node else { return fault };
@@ -114,7 +122,7 @@ pub(super) fn late_loss(
     Some(OperationWarning::FellBackToStandby { node, age: now.since(standby.taken_at) })
 }
 
-/// The node that has standby copies of the whole group from one round.
+/// The node that has standby copies of the whole group from one round. Adds their age to `warnings`.
 pub(super) fn standby_node(
     view: &Snapshot,
     volume: &Volume,

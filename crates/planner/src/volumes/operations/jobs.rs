@@ -19,16 +19,25 @@ use crate::volumes::standby::is_reported;
 /// The jobs of a node, without their repositories.
 #[must_use]
 pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
-    let operations = view.volumes_concerning(node).flat_map(|volume| {
+    let mut ids = BTreeSet::new();
+    for volume in view.volumes_concerning(node) {
         let is_home = volume.node == Some(node);
-        volume.operations().filter(move |it| is_home || it.node == node).map(|it| it.id)
-    });
-    let operations = BTreeSet::from_iter(operations).into_iter();
-    operations
-        .filter_map(|id| job(view, &Running::find(view, node, id)?.part(node)?, node))
-        .collect()
+        for operation in volume.operations() {
+            if is_home || operation.node == node {
+                ids.insert(operation.id);
+            }
+        }
+    }
+    let mut jobs = Vec::new();
+    for id in ids {
+        let Some(running) = Running::find(view, node, id) else { continue };
+        let Some(part) = running.part(node) else { continue };
+        jobs.extend(job(view, &part, node));
+    }
+    jobs
 }
 
+/// The node's job in an operation; `None` if it has nothing to do now.
 fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob> {
     let operation = running.operation;
     let worker = running.worker()?;
@@ -47,6 +56,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     if fault(view, running).is_some() {
         return None;
     }
+    // Only a transfer has a peer: the node at its other end.
     let peer = is_transfer.then_some(if is_receiver { worker } else { operation.node });
     let peer_node = peer.and_then(|id| view.node(&id));
     // The sender connects to the receiver.
@@ -55,7 +65,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
         peer_node.into_iter().flat_map(|peer| [&peer.key_fingerprint, &peer.manager_key]);
     Some(VolumeJob {
         id: operation.id,
-        volumes: running.volumes.iter().map(|(volume, it)| for_job(view, volume, it)).collect(),
+        volumes: running.volumes.iter().map(|(volume, own)| for_job(view, volume, own)).collect(),
         peer,
         peer_keys: peer_keys.filter(|key| !key.is_empty()).cloned().collect(),
         peer_addr: peer_addr.map(|addr| addr.to_string()).unwrap_or_default(),
@@ -80,7 +90,7 @@ fn needs_images(running: &Running<'_>, node: NodeId) -> bool {
     operation.kind.is_transfer() || operation.kind.switches_copy()
 }
 
-/// Leaves out what changes with each report, so that the job is not sent again for it.
+/// The volume as a node gets it. Leaves out what changes with each report, so that the job is not sent again.
 fn for_node(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
     volume.activity.outcomes.clear();
@@ -92,15 +102,17 @@ fn for_node(volume: &Volume) -> Volume {
     volume
 }
 
+/// As [`for_node`], with the job's own operation but without its progress.
 fn for_job(view: &Snapshot, volume: &Volume, operation: &Operation) -> Volume {
     let mut volume = for_node(volume);
     // A round must not count as idle if the copy that it would confirm is gone.
-    volume.activity.standby.take_if(|it| !is_reported(view, it));
+    volume.activity.standby.take_if(|standby| !is_reported(view, standby));
     let progress = OperationProgress::default();
     volume.activity = volume.activity.with(Operation { progress, ..operation.clone() });
     volume
 }
 
+/// The images that the tasks of the volume's group need, each once for each owner.
 fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
     let mut images = BTreeMap::new();
     for (service, tasks) in VolumeGroup::of(view, volume).services {
@@ -123,29 +135,35 @@ fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
 /// without a task.
 #[must_use]
 pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
-    let is_adopted =
-        |it: &Volume| it.node == Some(node) && matches!(it.copy, CurrentCopy::Adopted(_));
-    let volumes = view
-        .volumes_concerning(node)
-        .filter(|it| is_adopted(it) && locate(view, it, |_| true).is_ok());
-    volumes.map(|volume| for_node(volume)).collect()
+    let mut adopted = Vec::new();
+    for volume in view.volumes_concerning(node) {
+        let is_adopted_here =
+            volume.node == Some(node) && matches!(volume.copy, CurrentCopy::Adopted(_));
+        // While the volume has a fault that would hold back a task, its copy isn't touched either.
+        if is_adopted_here && locate(view, volume, |_| true).is_ok() {
+            adopted.push(for_node(volume));
+        }
+    }
+    adopted
 }
 
 /// The volumes that have moved away from the node, while their old copy there still has their name. A
 /// container could otherwise write to a copy that the next cleanup deletes.
 #[must_use]
 pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
-    let has_name = |volume: &Volume| {
-        // After a conversion, the adoption of the new copy renames the old one.
-        if volume.node == Some(node) {
-            return false;
-        }
-        let named_copy = || view.node(&node)?.volume(volume.name())?.mark;
-        let mut sources = volume.activity.moved_from.iter().filter(|source| source.node == node);
-        sources.any(|source| named_copy().is_some_and(|mark| mark.id == source.copy))
-    };
     view.volumes_concerning(node)
-        .filter(|volume| has_name(volume))
+        .filter(|volume| has_left_named_copy(view, volume, node))
         .map(|volume| for_node(volume))
         .collect()
+}
+
+/// Whether a move has left a copy on `node` that still has the volume's name.
+fn has_left_named_copy(view: &Snapshot, volume: &Volume, node: NodeId) -> bool {
+    // After a conversion, the adoption of the new copy renames the old one.
+    if volume.node == Some(node) {
+        return false;
+    }
+    let named_copy = || view.node(&node)?.volume(volume.name())?.mark;
+    let mut sources = volume.activity.moved_from.iter().filter(|source| source.node == node);
+    sources.any(|source| named_copy().is_some_and(|mark| mark.id == source.copy))
 }

@@ -71,9 +71,11 @@ pub fn cancel_operation(
     volume: &Volume,
     now: ClusterTime,
 ) -> Result<VolumeDecision, OperationRefusal> {
-    let running = volume.operation().and_then(|it| Running::of(view, it));
-    let idle = || OperationRefusal::Idle { volume: volume.name().to_owned() };
-    Ok(running.ok_or_else(idle)?.fail(OperationFault::Cancelled, now))
+    let Some(running) = volume.operation().and_then(|operation| Running::of(view, operation))
+    else {
+        return Err(OperationRefusal::Idle { volume: volume.name().to_owned() });
+    };
+    Ok(running.fail(OperationFault::Cancelled, now))
 }
 
 /// Advances the operations of these volumes, and starts those that are due. Returns when each volume
@@ -85,35 +87,47 @@ pub(crate) fn plan(
 ) -> Vec<(VolumeId, ClusterTime)> {
     let view = builder.view;
     let now = builder.now;
-    let mut planned = BTreeSet::new();
+    let mut to_plan = ids.clone();
+    to_plan.extend(affected_by(view, ids));
+    // The objects on which the decisions so far are based.
+    let mut claimed = BTreeSet::new();
     let mut wakes = Vec::new();
-    let mut ids = ids.clone();
-    ids.extend(affected_by(view, &ids));
-    for volume in ids.iter().filter_map(|id| view.volume(id)) {
-        if planned.contains(&ObjectId::Volume(volume.id)) {
+    for volume in to_plan.iter().filter_map(|id| view.volume(id)) {
+        let about = ObjectId::Volume(volume.id);
+        // The decision for another volume of its group has covered it.
+        if claimed.contains(&about) {
             continue;
         }
         builder.examined += 1;
-        let mut step = Step::Wait(None);
-        for running in Running::all_of(view, volume) {
-            step = step.or_else(|| advance::step(builder, &running, add_specs));
-        }
-        step = step.or_else(|| release_point::step(builder, volume));
-        step = step.or_else(|| auto_failover::step(builder, volume));
-        match step.or_else(|| timer::step(builder, volume)) {
-            Step::Wait(until) => wakes.extend(until.map(|at| (volume.id, at))),
-            // Volumes of a group decide on the same objects, and the state accepts only the first.
-            Step::Decide(it) if it.expect.iter().any(|it| planned.contains(&it.object)) => {
-                wakes.push((volume.id, now));
-            }
+        match next_step(builder, volume, add_specs) {
+            Step::Wait(None) => {}
+            Step::Wait(Some(until)) => wakes.push((volume.id, until)),
             Step::Decide(VolumeDecision { expect, changes, .. }) => {
-                planned.extend(expect.iter().map(|it| it.object));
-                let about = ObjectId::Volume(volume.id);
-                if builder.decide(Reason::VolumeOperation, about, expect, changes).is_none() {
+                // Of two decisions on the same object, the state accepts only the first.
+                if expect.iter().any(|expected| claimed.contains(&expected.object)) {
+                    wakes.push((volume.id, now));
+                    continue;
+                }
+                claimed.extend(expect.iter().map(|expected| expected.object));
+                let is_in_plan =
+                    builder.decide(Reason::VolumeOperation, about, expect, changes).is_some();
+                if !is_in_plan {
                     wakes.push((volume.id, now));
                 }
             }
         }
     }
     wakes
+}
+
+/// The volume's most urgent decision, or else its shortest wait. Running operations come before new ones.
+fn next_step(builder: &mut PlanBuilder<'_>, volume: &Volume, add_specs: AddSpecs) -> Step {
+    let view = builder.view;
+    let mut step = Step::Wait(None);
+    for running in Running::all_of(view, volume) {
+        step = step.or_else(|| advance::step(builder, &running, add_specs));
+    }
+    step.or_else(|| release_point::step(builder, volume))
+        .or_else(|| auto_failover::step(builder, volume))
+        .or_else(|| timer::step(builder, volume))
 }

@@ -29,6 +29,7 @@ pub fn obsolete_copies(view: &Snapshot, node: NodeId) -> Vec<ObsoleteCopy> {
     copies.filter_map(|copy| obsolete(view, node, copy)).collect()
 }
 
+/// The order to remove a copy that the node reports; `None` while it must stay.
 fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<ObsoleteCopy> {
     let mark = copy.mark?;
     let volume = view.volume(&mark.volume)?;
@@ -44,6 +45,7 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     if volume.operations().any(|operation| operation.kind.switches_copy()) {
         return None;
     }
+    // A task on that node still uses it.
     if view.tasks_mounting(&copy.name).any(|task| task.node == Some(node)) {
         return None;
     }
@@ -73,36 +75,46 @@ fn replaced(volume: &Volume, copy: &ReportedVolume) -> Option<HistorySnapshot> {
     })
 }
 
-fn named(node: NodeId, name: String) -> SupersededCopy {
-    let snapshot = String::new();
+/// The record of a copy that never was current, such as a standby copy. Only its name identifies it.
+fn by_name(node: NodeId, name: String) -> SupersededCopy {
+    SupersededCopy { name, ..by_generation(node, 0) }
+}
+
+/// The record of the copy of that generation, under any name.
+fn by_generation(node: NodeId, generation: u64) -> SupersededCopy {
     SupersededCopy {
         node,
-        generation: 0,
-        name,
-        snapshot,
+        generation,
+        name: String::new(),
+        snapshot: String::new(),
         awaits_round: false,
         is_unfinished: false,
         joins_history: false,
     }
 }
 
+/// Adds a record, and drops the oldest ones beyond the limits.
 fn add(activity: &mut VolumeActivity, record: SupersededCopy) {
     let records = &mut activity.superseded;
     records.push(record);
-    if records.iter().filter(|it| it.is_unfinished).count() > MAX_UNFINISHED
-        && let Some(oldest) = records.iter().position(|it| it.is_unfinished)
+    let unfinished = records.iter().filter(|record| record.is_unfinished).count();
+    if unfinished > MAX_UNFINISHED
+        && let Some(oldest) = records.iter().position(|record| record.is_unfinished)
     {
         records.remove(oldest);
     }
-    records.drain(..records.len().saturating_sub(MAX_RECORDS));
+    let excess = records.len().saturating_sub(MAX_RECORDS);
+    records.drain(..excess);
 }
 
 /// Records the copy that an operation may have made before it failed or was given up, if it is cheap to make
 /// again.
 pub(super) fn leave_unfinished(activity: &mut VolumeActivity, operation: &Operation) {
-    let is_local = operation.kind == OperationKind::Restore && operation.backup_source().is_none();
-    if is_local || matches!(operation.kind, OperationKind::Standby | OperationKind::Convert) {
-        let copy = named(operation.node, operation.copy.clone());
+    let is_local_restore =
+        operation.kind == OperationKind::Restore && operation.backup_source().is_none();
+    if is_local_restore || matches!(operation.kind, OperationKind::Standby | OperationKind::Convert)
+    {
+        let copy = by_name(operation.node, operation.copy.clone());
         add(activity, SupersededCopy { is_unfinished: true, ..copy });
     }
 }
@@ -110,7 +122,7 @@ pub(super) fn leave_unfinished(activity: &mut VolumeActivity, operation: &Operat
 /// Gives up the standby copy. It stays until the next round is complete.
 pub(super) fn leave_standby(activity: &mut VolumeActivity) {
     if let Some(standby) = activity.standby.take() {
-        add(activity, SupersededCopy { awaits_round: true, ..named(standby.node, standby.name) });
+        add(activity, SupersededCopy { awaits_round: true, ..by_name(standby.node, standby.name) });
     }
 }
 
@@ -118,24 +130,27 @@ pub(super) fn leave_standby(activity: &mut VolumeActivity) {
 /// few blocks with the new copy, or none, and the source of this move is a newer fallback.
 pub(super) fn leave_earlier_sources(view: &Snapshot, node: NodeId, activity: &mut VolumeActivity) {
     let copies = view.node(&node).into_iter().flat_map(|it| &it.volumes);
-    for mark in copies.filter(|it| it.is_pooled).filter_map(|it| it.mark) {
+    for mark in copies.filter(|copy| copy.is_pooled).filter_map(|copy| copy.mark) {
         let mut sources = activity.moved_from.iter();
-        if let Some(index) = sources.position(|it| it.node == node && it.copy == mark.id) {
+        if let Some(index) =
+            sources.position(|source| source.node == node && source.copy == mark.id)
+        {
             activity.moved_from.remove(index);
-            let copy = named(node, String::new());
-            add(activity, SupersededCopy { generation: mark.generation, ..copy });
+            add(activity, by_generation(node, mark.generation));
         }
     }
 }
 
 /// Gives up the current copy for the standby copy. Only its node knows whether it has later writes.
 pub(super) fn leave_current(activity: &mut VolumeActivity, volume: &Volume) {
-    let snapshot = activity.standby.take().map(|it| it.snapshot).filter(|it| !it.is_empty());
-    if let Some((node, snapshot)) = volume.node.zip(snapshot) {
-        let generation = volume.generation;
-        let copy = named(node, String::new());
-        add(activity, SupersededCopy { generation, snapshot, awaits_round: true, ..copy });
+    let Some(standby) = activity.standby.take() else { return };
+    let Some(node) = volume.node else { return };
+    // Without the standby copy's snapshot, the node can't look for later writes, so the old copy stays.
+    if standby.snapshot.is_empty() {
+        return;
     }
+    let copy = by_generation(node, volume.generation);
+    add(activity, SupersededCopy { snapshot: standby.snapshot, awaits_round: true, ..copy });
 }
 
 /// Gives up the current copy for a restored one. Its data stays in the history, and is newer than the standby's.
@@ -143,11 +158,8 @@ pub(super) fn leave_to_history(activity: &mut VolumeActivity, volume: &Volume) {
     leave_standby(activity);
     activity.orphaned_writer = None;
     if let Some(node) = volume.node {
-        let copy = named(node, String::new());
-        add(
-            activity,
-            SupersededCopy { generation: volume.generation, joins_history: true, ..copy },
-        );
+        let copy = by_generation(node, volume.generation);
+        add(activity, SupersededCopy { joins_history: true, ..copy });
     }
 }
 
@@ -155,13 +167,18 @@ pub(super) fn leave_to_history(activity: &mut VolumeActivity, volume: &Volume) {
 pub(super) fn release(view: &Snapshot, volume: &Volume, activity: &mut VolumeActivity) {
     activity.superseded.retain_mut(|record| {
         let Some(node) = view.node(&record.node) else { return false };
-        let is_reported = node.volumes.iter().any(|it| {
-            it.mark
-                .is_some_and(|mark| mark.volume == volume.id && record.describes(&it.name, &mark))
-        });
-        let may_be_hidden = node.pool.as_ref().is_some_and(|it| !it.unavailable.is_empty());
         record.awaits_round = false;
-        record.is_unfinished &= !is_reported;
-        is_reported || may_be_hidden || record.is_unfinished
+        let is_reported = node.volumes.iter().any(|copy| {
+            copy.mark
+                .is_some_and(|mark| mark.volume == volume.id && record.describes(&copy.name, &mark))
+        });
+        if is_reported {
+            record.is_unfinished = false;
+            return true;
+        }
+        // The node may report the copy later: when its pool is back, or when the failed job has ended.
+        let is_pool_unavailable =
+            node.pool.as_ref().is_some_and(|pool| !pool.unavailable.is_empty());
+        is_pool_unavailable || record.is_unfinished
     });
 }

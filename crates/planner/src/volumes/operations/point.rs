@@ -36,6 +36,7 @@ struct Member<'v> {
 }
 
 impl<'v> Point<'v> {
+    /// Adds a group under the next group number. A volume that an earlier group has brought stays in that one.
     pub(super) fn add(&mut self, group: &Checked<'v>) {
         for &volume in &group.volumes {
             let member = Member { volume, node: group.node, group: self.groups };
@@ -91,20 +92,18 @@ pub(super) fn pass_barrier(running: &Running<'_>, phase: OperationPhase) -> Volu
 /// Waits for the nodes' reports, and fails an operation whose delay holds up other work.
 pub(super) fn await_nodes(view: &Snapshot, running: &Running<'_>, now: ClusterTime) -> Step {
     let operation = running.operation;
+    // Before `Copying`, the nodes of a backup wait for each other.
+    let is_at_barrier = operation.phase != OperationPhase::Copying;
     let limit = match operation.kind {
         OperationKind::Snapshot => SNAPSHOT_TIMEOUT,
-        OperationKind::Backup
-            if operation.is_scheduled && operation.phase != OperationPhase::Copying =>
-        {
-            BARRIER_TIMEOUT
-        }
+        OperationKind::Backup if operation.is_scheduled && is_at_barrier => BARRIER_TIMEOUT,
         _ => return Step::Wait(None),
     };
     let deadline = operation.started_at.after(limit);
     if now < deadline {
         return Step::Wait(Some(deadline));
     }
-    let late = running.parts().into_iter().filter(|it| it.operation.reported.is_none());
-    let nodes = late.map(|it| node_name(view, it.operation.node)).collect();
+    let late = running.parts().into_iter().filter(|part| part.operation.reported.is_none());
+    let nodes = late.map(|part| node_name(view, part.operation.node)).collect();
     Step::Decide(running.fail(OperationFault::NodesLate { nodes, limit }, now))
 }

@@ -34,8 +34,8 @@ struct Release {
     written_at: ClusterTime,
 }
 
-/// Releases up to this log entry need no restore point. Without a record, it is the one that created
-/// the volume.
+/// The last log entry whose releases need no further restore point of the volume. Before its first restore
+/// point, that is the entry that created the volume.
 fn handled(volume: &Volume) -> u64 {
     volume.activity.release_point.as_ref().map_or(volume.meta.spec_version, |it| it.last)
 }
@@ -50,24 +50,34 @@ fn pending(view: &Snapshot, volume: &Volume) -> Option<Release> {
     if !volume.stack.is_empty() {
         services.extend(view.services_in(&volume.stack));
     }
-    let updates = services
-        .into_iter()
-        .flat_map(|service| service.revisions.iter().filter(move |it| is_release(service, it)))
-        .map(|it| Release { index: it.index, written_at: it.created_at });
-    let deployments = view
-        .deployments_of(&volume.stack)
-        .map(|it| Release { index: it.meta.spec_version, written_at: it.meta.created_at });
-    updates.chain(deployments).filter(|it| it.index > handled(volume)).min()
+    let updates = services.into_iter().flat_map(releases_of);
+    let deployments = view.deployments_of(&volume.stack).map(|deployment| Release {
+        index: deployment.meta.spec_version,
+        written_at: deployment.meta.created_at,
+    });
+    updates.chain(deployments).filter(|release| release.index > handled(volume)).min()
 }
 
-/// A service's rollback belongs to the release that it undoes, whose restore point must stay the last one.
-/// So does whatever the managers write, which has no author.
+/// The releases among the service's revisions.
+fn releases_of(service: &Service) -> impl Iterator<Item = Release> {
+    let revisions = service.revisions.iter().filter(move |revision| is_release(service, revision));
+    revisions.map(|revision| Release { index: revision.index, written_at: revision.created_at })
+}
+
+/// Whether a revision of the service gets a restore point. A rollback doesn't: it belongs to the release that it
+/// undoes, whose restore point must stay the last one.
 pub(crate) fn is_release(service: &Service, revision: &Revision) -> bool {
-    let runs_again = matches!(revision.kind, RevisionKind::Restart | RevisionKind::Revival)
-        && service.blocks_release();
-    (revision.kind == RevisionKind::Release || runs_again)
-        && !revision.author.is_empty()
-        && !service.is_attached()
+    // What the managers write also belongs to an earlier release.
+    let is_by_managers = revision.author.is_empty();
+    if is_by_managers || service.is_attached() {
+        return false;
+    }
+    match revision.kind {
+        RevisionKind::Release => true,
+        // A migration that runs again may change the data.
+        RevisionKind::Restart | RevisionKind::Revival => service.blocks_release(),
+        _ => false,
+    }
 }
 
 /// The volumes with history that a release of the service may change.
@@ -82,18 +92,8 @@ fn at_risk<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item =
 
 /// Holds back a service that has changed with or since a release, until the restore point has ended.
 pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    let changed = service.current_revision()?.index;
-    let volume = at_risk(view, service).find(|volume| {
-        let activity = &volume.activity;
-        let is_running = activity.snapshot.as_ref().is_some_and(|it| it.is_scheduled);
-        // The restore point for this change is being taken.
-        if is_running && activity.release_point.as_ref().is_some_and(|point| point.first <= changed)
-        {
-            return true;
-        }
-        // It has yet to start.
-        changed > handled(volume) && pending(view, volume).is_some()
-    })?;
+    let changed_in = service.current_revision()?.index;
+    let volume = at_risk(view, service).find(|volume| holds_back(view, volume, changed_in))?;
     let fault = TaskFault::AwaitsVolumeOperation {
         volume: volume.name().to_owned(),
         operation: OperationKind::Snapshot.as_str().to_owned(),
@@ -101,11 +101,25 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
     Some(UnmetDependency { service: NO_SERVICE.to_owned(), fault, is_of_release: false })
 }
 
+/// Whether the change in the log entry `changed_in` waits for a restore point of the volume.
+fn holds_back(view: &Snapshot, volume: &Volume, changed_in: u64) -> bool {
+    let activity = &volume.activity;
+    let is_running = activity.snapshot.as_ref().is_some_and(|operation| operation.is_scheduled);
+    // The restore point for this change is being taken.
+    if is_running && activity.release_point.as_ref().is_some_and(|point| point.first <= changed_in)
+    {
+        return true;
+    }
+    // It has yet to start.
+    changed_in > handled(volume) && pending(view, volume).is_some()
+}
+
 /// Warns in a plan of each volume that cannot get a restore point yet. `after` is the state just after the release.
 pub(crate) fn plan_warnings(after: &Snapshot) -> Vec<String> {
     let volumes = after.volumes().filter(|volume| {
-        pending(after, volume).is_some_and(|it| it.index == after.applied())
-            && !VolumeGroup::of(after, volume).unconverted(after).is_empty()
+        let is_due_for_this_release =
+            pending(after, volume).is_some_and(|release| release.index == after.applied());
+        is_due_for_this_release && !VolumeGroup::of(after, volume).unconverted(after).is_empty()
     });
     let notices = volumes.map(|volume| {
         Notice::about(volume.name(), |name| format!(
@@ -124,19 +138,25 @@ fn is_in_plan(warning: &OperationWarning) -> bool {
 
 /// What went wrong with the restore point before the service's last release, and wasn't known in its plan.
 pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
-    let points = at_risk(view, service).filter_map(|it| it.activity.release_point.as_ref());
-    let own = points.filter(|point| {
-        service.revisions.iter().any(|it| (point.first..=point.last).contains(&it.index))
-    });
-    let warnings = own.filter_map(|it| it.warning.as_ref()).filter(|it| !is_in_plan(it));
-    // Viewers get this text, and redaction doesn't search strings.
-    let mut texts = Vec::from_iter(warnings.map(|it| it.to_fault().without_output().with_advice()));
+    let mut texts = Vec::new();
+    for volume in at_risk(view, service) {
+        let Some(point) = &volume.activity.release_point else { continue };
+        let Some(warning) = &point.warning else { continue };
+        let covered = point.first..=point.last;
+        let is_for_service =
+            service.revisions.iter().any(|revision| covered.contains(&revision.index));
+        if is_for_service && !is_in_plan(warning) {
+            // Viewers get this text, and redaction doesn't search strings.
+            texts.push(warning.to_fault().without_output().with_advice());
+        }
+    }
     texts.sort();
     texts.dedup();
     texts
 }
 
-/// Starts the restore point of the volume's stack if a release waits for it.
+/// Starts the restore point of the volume's stack if a release waits for it. Each waiting volume records the
+/// release as handled, with a warning if it can't take part.
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
@@ -147,7 +167,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let mut point = Point::default();
     let mut changed = BTreeMap::<VolumeId, Volume>::new();
     for other in saved_with(view, volume) {
-        let Some(own) = pending(view, other) else { continue };
+        let Some(oldest) = pending(view, other) else { continue };
         // An earlier restore point is still being taken.
         if other.activity.snapshot.is_some() {
             return Step::Wait(Some(now.after(RETRY)));
@@ -169,9 +189,10 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         };
         let activity = &mut changed.entry(other.id).or_insert_with(|| other.clone()).activity;
         activity.release_point =
-            Some(ReleasePoint { first: own.index, last: view.applied(), warning });
+            Some(ReleasePoint { first: oldest.index, last: view.applied(), warning });
     }
     for (other, operation) in point.operations(view, &request, now) {
+        // The groups may have brought along volumes that the first loop has skipped.
         if other.activity.snapshot.is_some() {
             return Step::Wait(Some(now.after(RETRY)));
         }
@@ -180,10 +201,13 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         activity.snapshot = Some(Operation { is_scheduled: true, data_revision, ..operation });
     }
     let mut decision = VolumeDecision::default();
-    changed.values().for_each(|it| decision.set(it, it.activity.clone()));
+    for updated in changed.values() {
+        decision.set(updated, updated.activity.clone());
+    }
     Step::Decide(decision)
 }
 
+/// The volumes that share a restore point with `volume`: those of its stack, or its group without a stack.
 fn saved_with<'v>(view: &'v Snapshot, volume: &'v Volume) -> Vec<&'v Volume> {
     if volume.stack.is_empty() {
         return VolumeGroup::of(view, volume).volumes;
@@ -191,12 +215,18 @@ fn saved_with<'v>(view: &'v Snapshot, volume: &'v Volume) -> Vec<&'v Volume> {
     view.volumes().map(|it| &**it).filter(|it| it.stack == volume.stack).collect()
 }
 
+/// Whether the fault should end in a moment, because the volume's node is adopting a copy or reconnecting.
 fn will_pass(view: &Snapshot, volume: &Volume, fault: &OperationFault) -> bool {
     matches!(fault, OperationFault::Switching { .. } | OperationFault::SourceNotReady { .. })
         && !is_node_unreachable(view, volume.node)
 }
 
+/// The stack's last deployment before the release. The data in the restore point belongs to it.
 fn revision_before(view: &Snapshot, stack: &str, release: Release) -> Option<StackRevision> {
-    let earlier = view.deployments_of(stack).take_while(|it| it.meta.spec_version < release.index);
-    earlier.last().map(|it| StackRevision { deployment: it.id, number: it.revision })
+    // The deployments come oldest first.
+    let earlier = view
+        .deployments_of(stack)
+        .take_while(|deployment| deployment.meta.spec_version < release.index);
+    let previous = earlier.last()?;
+    Some(StackRevision { deployment: previous.id, number: previous.revision })
 }

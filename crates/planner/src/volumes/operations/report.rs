@@ -11,7 +11,7 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::Retention;
-use swarm_types::{Change, ClockReading, IdSource, Meta, NodeId, OperationId, Volume};
+use swarm_types::{Change, ClockReading, ClusterTime, IdSource, Meta, NodeId, OperationId, Volume};
 
 use super::advance::fault;
 use super::failover::with_advice;
@@ -45,26 +45,31 @@ pub fn report_job(
 ) -> VolumeDecision {
     let now = clock.now;
     let Some(running) = Running::find(view, node, id) else { return VolumeDecision::default() };
-    let part = running.part(node).filter(|it| it.worker() == Some(node));
-    let Some(part) = part else { return VolumeDecision::default() };
+    let Some(part) = running.part(node) else { return VolumeDecision::default() };
+    // Of the two ends of a transfer, only the sender's report counts.
+    if part.worker() != Some(node) {
+        return VolumeDecision::default();
+    }
     let phase = running.operation.phase;
     match report {
         JobReport::Progress(progress) => {
             let volumes = part.volumes.iter();
-            let changes = volumes.map(|(it, _)| Change::ReportVolumeProgress(it.id, id, *progress));
+            let changes =
+                volumes.map(|(volume, _)| Change::ReportVolumeProgress(volume.id, id, *progress));
             VolumeDecision { changes: changes.collect(), ..VolumeDecision::default() }
         }
         JobReport::Failed(fault) => running.fail(with_advice(view, &running, fault.clone()), now),
+        // The report is of another phase, as when the node repeats it.
+        JobReport::Done(result) if result.phase != phase => VolumeDecision::default(),
         // Only the leader ends the phase `Stopping`.
-        JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
-            VolumeDecision::default()
-        }
+        JobReport::Done(_) if phase == OperationPhase::Stopping => VolumeDecision::default(),
         JobReport::Done(result) => done(view, &running, &part, result, ids, clock)
             .unwrap_or_else(|fault| running.fail(fault, now)),
     }
 }
 
-/// Ends the phase if the node of `part` is the last one to finish it.
+/// Handles the result of the node of `part`. Stores it while other nodes still work. The last result begins the
+/// next phase, or ends the operation.
 fn done(
     view: &Snapshot,
     running: &Running<'_>,
@@ -95,14 +100,7 @@ fn done(
         OperationPhase::Finishing => Ok(running.switch(view, clock.now)),
         _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, clock.now)),
         _ => {
-            let mut decision = VolumeDecision::default();
-            // The nodes have saved one instant, and the stored results have aged since their reports.
-            let age = results.iter().map(|(_, it)| it.age).max().unwrap_or_default();
-            for (part, result) in results {
-                let recorded = record(view, &part, &PhaseResult { age, ..result.clone() }, clock);
-                decision.expect.extend(recorded.expect);
-                decision.changes.extend(recorded.changes);
-            }
+            let mut decision = record_all(view, &results, clock);
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
             }
@@ -111,6 +109,25 @@ fn done(
     }
 }
 
+/// Ends the operation in the part of each node, with that node's result.
+fn record_all(
+    view: &Snapshot,
+    results: &[(Running<'_>, &PhaseResult)],
+    clock: ClockReading,
+) -> VolumeDecision {
+    let mut decision = VolumeDecision::default();
+    // The nodes have saved one instant, and the stored results have aged since their reports.
+    let age = results.iter().map(|(_, result)| result.age).max().unwrap_or_default();
+    for (part, result) in results {
+        let aged = PhaseResult { age, ..PhaseResult::clone(result) };
+        let recorded = record(view, part, &aged, clock);
+        decision.expect.extend(recorded.expect);
+        decision.changes.extend(recorded.changes);
+    }
+    decision
+}
+
+/// Checks that the node has delivered what its phase was for, and that a move can still end on its target.
 fn check_result(
     view: &Snapshot,
     part: &Running<'_>,
@@ -119,6 +136,7 @@ fn check_result(
     use OperationKind::{Backup, Failover, Move, Restore, RestoreAs, Standby};
     match part.operation.kind {
         Move => check_move(view, part),
+        // The phases before `Copying` save nothing yet.
         Backup if result.phase != OperationPhase::Copying => Ok(()),
         Backup | Standby if result.snapshots.len() != part.volumes.len() => {
             Err(OperationFault::NotAllSaved)
@@ -145,7 +163,8 @@ fn await_others(running: &Running<'_>, part: &Running<'_>, result: &PhaseResult)
     decision
 }
 
-/// Services may have changed since the move began.
+/// Checks that the whole group arrives on the target, and that its services can run there. They may have changed
+/// since the move began.
 fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFault> {
     let group = VolumeGroup::of(view, running.first);
     let arrives = |volume: &Volume| {
@@ -160,12 +179,14 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFau
 
 /// True if a round has made no copy, because the standby copies already show its snapshots.
 fn is_idle_round(view: &Snapshot, running: &Running<'_>, result: &PhaseResult) -> bool {
-    let mut volumes = running.volumes.iter().zip(&result.snapshots);
-    running.missing_copy(view).is_some()
-        && volumes.all(|((volume, round), snapshot)| {
-            let standby = volume.activity.standby.as_ref().filter(|it| is_reported(view, it));
-            standby.is_some_and(|it| it.node == round.node && it.snapshot == *snapshot)
-        })
+    let has_new_copies = running.missing_copy(view).is_none();
+    if has_new_copies {
+        return false;
+    }
+    running.volumes.iter().zip(&result.snapshots).all(|((volume, round), snapshot)| {
+        let Some(standby) = &volume.activity.standby else { return false };
+        is_reported(view, standby) && standby.node == round.node && standby.snapshot == *snapshot
+    })
 }
 
 /// Ends an operation that leaves the current copies as they are.
@@ -178,60 +199,83 @@ fn record(
     let now = clock.now;
     let outcome = OperationOutcome { warnings: result.warnings.clone(), ..running.success(now) };
     let started_at = running.operation.started_at;
+    // The saved moment was `result.age` ago, but not before the operation began.
     let taken_at = started_at.after(now.since(started_at).saturating_sub(result.age));
     let mut decision = VolumeDecision::default();
     let is_idle = is_idle_round(view, running, result);
-    let mut snapshots = result.snapshots.iter();
-    let mut pauses = result.pauses.iter().copied();
-    for &(volume, operation) in &running.volumes {
-        let pause = pauses.next().unwrap_or_default();
+    // The result has its pauses and snapshots in the order of the volumes, or none at all.
+    for (index, &(volume, operation)) in running.volumes.iter().enumerate() {
+        let pause = result.pauses.get(index).copied().unwrap_or_default();
+        let snapshot = || result.snapshots.get(index).cloned().unwrap_or_default();
         let mut activity = ended(volume, &OperationOutcome { pause, ..outcome.clone() });
         match operation.kind {
             OperationKind::Backup => {
-                let snapshot = snapshots.next().cloned().unwrap_or_default();
-                let is_partial = volume.policy().path.is_some();
-                let taken_at = taken_at.wall(clock.ahead);
-                activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
+                activity.last_backup = Some(BackupRecord {
+                    snapshot: snapshot(),
+                    taken_at: taken_at.wall(clock.ahead),
+                    is_partial: volume.policy().path.is_some(),
+                });
                 warn_if_alone(volume, &mut activity);
-                let group = running.volumes.iter().filter(|(_, it)| it.group == operation.group);
-                let policies = Vec::from_iter(group.map(|(it, _)| it.policy().clone()));
-                activity.min_retention = Some(activity.retention(Retention::of_group(&policies)));
+                let labeled = group_retention(running, operation.group);
+                activity.min_retention = Some(activity.retention(labeled));
             }
             OperationKind::Expire => {
-                activity.last_backup.take_if(|it| result.snapshots.contains(&it.snapshot));
+                // The result names the last backup if that was removed.
+                activity.last_backup.take_if(|backup| result.snapshots.contains(&backup.snapshot));
             }
             OperationKind::Standby => {
-                // A node's first copy says nothing about the later rounds.
-                if activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
-                    let time = if is_idle { Duration::ZERO } else { now.since(started_at) };
-                    record_round_time(&mut activity, time);
-                } else {
-                    activity.round_times.clear();
-                }
-                if !is_idle {
-                    obsolete::leave_standby(&mut activity);
-                }
-                // An idle round has made no new copy, so the earlier one stays.
-                let kept = activity.standby.take();
-                activity.standby = Some(StandbyCopy {
+                let copy = StandbyCopy {
                     node: operation.node,
-                    name: kept.map_or_else(|| operation.copy.clone(), |standby| standby.name),
-                    snapshot: snapshots.next().cloned().unwrap_or_default(),
+                    name: operation.copy.clone(),
+                    snapshot: snapshot(),
                     round_started_at: started_at,
                     taken_at,
                     clock_ahead: clock.ahead,
-                });
-                activity.forget_failures();
+                };
+                record_round(&mut activity, copy, is_idle, now);
                 obsolete::release(view, volume, &mut activity);
             }
             OperationKind::Cleanup => {
-                activity.moved_from.retain(|it| it.copy.as_str() != operation.copy);
+                activity.moved_from.retain(|source| source.copy.as_str() != operation.copy);
             }
             _ => {}
         }
         decision.set(volume, activity);
     }
     decision
+}
+
+/// The retention that the labels of one group in a backup ask for.
+fn group_retention(running: &Running<'_>, group: u32) -> Retention {
+    let members = running.volumes.iter().filter(|(_, operation)| operation.group == group);
+    let policies = Vec::from_iter(members.map(|(volume, _)| volume.policy().clone()));
+    Retention::of_group(&policies)
+}
+
+/// Records the standby copy of a complete round, and how long the round took.
+fn record_round(
+    activity: &mut VolumeActivity,
+    mut copy: StandbyCopy,
+    is_idle: bool,
+    now: ClusterTime,
+) {
+    let is_on_same_node =
+        activity.standby.as_ref().is_some_and(|earlier| earlier.node == copy.node);
+    if is_on_same_node {
+        let time = if is_idle { Duration::ZERO } else { now.since(copy.round_started_at) };
+        record_round_time(activity, time);
+    } else {
+        // A node's first copy says nothing about the later rounds.
+        activity.round_times.clear();
+    }
+    if is_idle && let Some(earlier) = activity.standby.take() {
+        // An idle round has made no new copy, so the earlier one stays.
+        copy.name = earlier.name;
+    } else {
+        obsolete::leave_standby(activity);
+    }
+    activity.standby = Some(copy);
+    activity.forget_failures();
 }
 
 /// Adds a warning to the new outcome if this backup has replaced a failed one of the whole stack.
@@ -245,6 +289,7 @@ fn warn_if_alone(volume: &Volume, activity: &mut VolumeActivity) {
     }
 }
 
+/// Creates the new volume of `restore --as` from the restored copy. Fails if its name was taken meanwhile.
 fn restored_volume(
     view: &Snapshot,
     running: &Running<'_>,

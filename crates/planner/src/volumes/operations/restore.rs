@@ -51,41 +51,37 @@ pub(crate) fn start_restore(
     let mut planned = Vec::new();
     for (volume, source) in targets {
         check_source(volume, source, request.id)?;
-        if view.volume(&volume.id).is_none() {
+        let is_new = view.volume(&volume.id).is_none();
+        if is_new {
             check_free_name(view, volume.name(), Some(source))?;
         }
+        // A source that names no node goes to the node of the volume that it was saved from.
         let node = source.node.or_else(|| view.volume_by_name(&source.volume)?.node);
-        let own = OperationRequest { node, source: Some(source.clone()), ..common.clone() };
-        let checked = check(view, volume, &own, now)?;
+        let volume_request =
+            OperationRequest { node, source: Some(source.clone()), ..common.clone() };
+        let checked = check(view, volume, &volume_request, now)?;
         decision.warnings.extend(checked.warnings);
-        let restore = Some(Restore {
+        let mut operation = volume_request.operation(volume, checked.node, now);
+        operation.restore = Some(Restore {
             source: source.clone(),
             owner: request.owner.clone(),
             old_copy: old_copy(view, source, checked.node),
             needs_pool: needs_pool(view, volume),
             stack: request.stack.clone(),
         });
-        planned.push((volume, Operation { restore, ..own.operation(volume, checked.node, now) }));
+        planned.push((volume, operation));
     }
     decision.warnings.dedup();
-    let copies = Vec::from_iter(planned.iter().map(|(volume, it)| (*volume, it.node)));
-    let has_local_source = planned.iter().any(|(_, it)| it.backup_source().is_none());
-    if let Err(why) = check_placement(view, &copies) {
-        if has_local_source || request.stack.is_none() {
-            return Err(why);
-        }
-        // After the loss of a host, the data must come back even if its services cannot run yet.
-        decision.warnings.push(why.to_string());
-    }
-    let nodes = BTreeSet::from_iter(planned.iter().map(|(_, it)| it.node));
+    decision.warnings.extend(review_placement(view, request, &planned)?);
+    let nodes = BTreeSet::from_iter(planned.iter().map(|(_, operation)| operation.node));
     let volumes = Vec::from_iter(targets.iter().map(|(volume, _)| volume));
     let mut changed = end_other_operations(view, &volumes, &common, now)?;
     for (volume, mut operation) in planned {
         if nodes.len() > 1 {
             operation.nodes = nodes.iter().copied().collect();
         }
-        let volume = changed.entry(volume.id).or_insert_with(|| volume.clone());
-        volume.activity.operation = Some(operation);
+        let updated = changed.entry(volume.id).or_insert_with(|| volume.clone());
+        updated.activity.operation = Some(operation);
     }
     for volume in changed.into_values() {
         if view.volume(&volume.id).is_some() {
@@ -95,6 +91,24 @@ pub(crate) fn start_restore(
         }
     }
     Ok(decision)
+}
+
+/// Checks that the services can use the `planned` copies. For a stack that comes only from backups, returns a
+/// warning instead of refusing.
+fn review_placement(
+    view: &Snapshot,
+    request: &RestoreRequest,
+    planned: &[(&Volume, Operation)],
+) -> Result<Option<String>, OperationRefusal> {
+    let copies =
+        Vec::from_iter(planned.iter().map(|(volume, operation)| (*volume, operation.node)));
+    let Err(refusal) = check_placement(view, &copies) else { return Ok(None) };
+    let is_from_backups = planned.iter().all(|(_, operation)| operation.backup_source().is_some());
+    // After the loss of a host, the data must come back even if its services cannot run yet.
+    if request.stack.is_some() && is_from_backups {
+        return Ok(Some(refusal.to_string()));
+    }
+    Err(refusal)
 }
 
 /// The part of `volume` in a request for one volume or group; `None` unless that is a restore.
@@ -107,12 +121,14 @@ pub(super) fn part_in(
     if !matches!(request.kind, OperationKind::Restore | OperationKind::RestoreAs) {
         return Ok(None);
     }
-    let newest = || RestoreSource::backup(&request.volume, "");
-    let mut source = request.source.clone().unwrap_or_else(newest);
+    let newest_backup = || RestoreSource::backup(&request.volume, "");
+    let mut source = request.source.clone().unwrap_or_else(newest_backup);
+    // Only `source` names the state of a restore, and it must be one of the requested volume.
     if source.volume != request.volume || !request.snapshot.is_empty() {
         return Err(OperationRefusal::ForeignSource { volume: request.volume.to_owned() });
     }
     source.taken_at = source.taken_at.or_else(|| recorded_time(view, &source));
+    // Each member of the group gets its own state of that moment.
     volume.name().clone_into(&mut source.volume);
     check_source(volume, &source, request.id)?;
     let old_copy = old_copy(view, &source, node);
@@ -126,11 +142,13 @@ fn recorded_time(view: &Snapshot, source: &RestoreSource) -> Option<Timestamp> {
     (source.kind == SourceKind::Backup && source.id == backup.snapshot).then_some(backup.taken_at)
 }
 
+/// Whether the restored copy belongs in the node's pool: as the group's labels say, or else like the current copy.
 fn needs_pool(view: &Snapshot, volume: &Volume) -> bool {
     let wanted = VolumeGroup::of(view, volume).wanted_storage(view);
     wanted.or_else(|| storage(view, volume)) == Some(Storage::Pool)
 }
 
+/// Checks the form of the source's id, and that no earlier restore of the volume had the operation's `id`.
 fn check_source(
     volume: &Volume,
     source: &RestoreSource,
@@ -151,15 +169,20 @@ fn check_source(
     Ok(())
 }
 
+/// The old copy on `node` that the source names; `None` if the source is a snapshot or a backup.
 fn old_copy(view: &Snapshot, source: &RestoreSource, node: NodeId) -> Option<CopyId> {
     if source.kind != SourceKind::Local {
         return None;
     }
     let volume = view.volume_by_name(&source.volume)?;
-    view.node(&node)?.volumes.iter().find_map(|copy| {
-        let id = volume.old_copy_id(volume.old_copy(&copy.name, copy.mark)?)?;
-        if id.as_str() == source.id { copy.mark.map(|mark| mark.id) } else { None }
-    })
+    for reported in &view.node(&node)?.volumes {
+        let Some(mark) = reported.mark else { continue };
+        let Some(record) = volume.old_copy(&reported.name, reported.mark) else { continue };
+        if volume.old_copy_id(record).is_some_and(|id| id.as_str() == source.id) {
+            return Some(mark.id);
+        }
+    }
+    None
 }
 
 /// Checks a request that restores one volume or group on `node`. Returns its warnings.
@@ -175,8 +198,10 @@ pub(super) fn review(
     let Some(first) = volumes.first() else { return Ok(Vec::new()) };
     let mut warnings = Vec::new();
     if request.has_local_source() {
-        check_placement(view, &Vec::from_iter(volumes.iter().map(|it| (*it, node))))?;
+        let copies = Vec::from_iter(volumes.iter().map(|volume| (*volume, node)));
+        check_placement(view, &copies)?;
     } else if first.node != Some(node) {
+        // After the loss of a host, a backup must come back even if its services cannot run there yet.
         let unfit = check_host(view, &VolumeGroup::of(view, first), node).err();
         warnings.extend(unfit.map(|it| it.with_advice()));
     }
@@ -220,27 +245,36 @@ fn mismatch_warning(
 
 /// Refuses new copies on nodes where their services could not use them.
 fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), OperationRefusal> {
-    // Only tracked volumes with data belong to a group.
-    let new = copies.iter().filter(|(volume, _)| view.volume(&volume.id).is_none());
-    let created = Vec::from_iter(new.map(|&(volume, node)| {
-        let copy = CurrentCopy::Adopted(volume.name().to_owned());
-        Change::CreateVolume(Box::new(Volume { node: Some(node), copy, ..volume.clone() }))
-    }));
-    let view = &view.after(&created)?;
-    let nodes = BTreeMap::from_iter(copies.iter().map(|(volume, node)| (volume.id, *node)));
-    for &(volume, node) in copies.iter().filter(|(volume, node)| volume.node != Some(*node)) {
-        let group = VolumeGroup::of(view, volume);
-        let is_apart = |it: &&&Volume| nodes.get(&it.id).copied().or(it.node) != Some(node);
-        if let Some(other) = group.volumes.iter().find(is_apart) {
+    // Only tracked volumes with data belong to a group, so the check uses a state that has the new volumes.
+    let mut creations = Vec::new();
+    for &(volume, node) in copies {
+        if view.volume(&volume.id).is_none() {
+            let copy = CurrentCopy::Adopted(volume.name().to_owned());
+            let created = Volume { node: Some(node), copy, ..volume.clone() };
+            creations.push(Change::CreateVolume(Box::new(created)));
+        }
+    }
+    let after = view.after(&creations)?;
+    let new_nodes = BTreeMap::from_iter(copies.iter().map(|(volume, node)| (volume.id, *node)));
+    let node_afterwards = |volume: &Volume| new_nodes.get(&volume.id).copied().or(volume.node);
+    for &(volume, node) in copies {
+        // The volume stays where its services already use it.
+        if volume.node == Some(node) {
+            continue;
+        }
+        let group = VolumeGroup::of(&after, volume);
+        if let Some(other) =
+            group.volumes.iter().find(|member| node_afterwards(member) != Some(node))
+        {
             let fault = OperationFault::RestoreSplitsGroup {
                 volume: volume.name().to_owned(),
-                node: node_name(view, node),
+                node: node_name(&after, node),
                 other: other.name().to_owned(),
             };
             return Err(fault.into());
         }
         if !group.services.is_empty() {
-            check_host(view, &group, node)?;
+            check_host(&after, &group, node)?;
         }
     }
     Ok(())

@@ -37,7 +37,10 @@ pub(super) fn record_failure(
         OperationKind::Standby => round_delay(volume, operation, fault),
         _ => return,
     };
-    if let Some(round) = operation.filter(|it| is_fault_of_target(volume, it, fault)) {
+    // The next rounds avoid that node. It goes to the end of the list, where the latest failure is.
+    if let Some(round) = operation
+        && is_fault_of_target(volume, round, fault)
+    {
         let targets = &mut activity.failed_targets;
         targets.retain(|node| *node != round.node);
         targets.push(round.node);
@@ -53,62 +56,74 @@ pub(super) fn record_giving_way(
     activity: &mut VolumeActivity,
 ) {
     let last = activity.retry_delay;
-    let doubled = last.saturating_mul(2).clamp(SHORT_LIMIT, HOUR).max(last);
-    activity.retry_delay = doubled.max(now.since(conversion.started_at).min(HOUR));
+    let doubled = last.saturating_mul(2).clamp(SHORT_LIMIT, HOUR);
+    let wasted = now.since(conversion.started_at).min(HOUR);
+    activity.retry_delay = last.max(doubled).max(wasted);
     activity.gave_way_at = Some(now);
 }
 
+/// The delay after a failed conversion. `operation` is `None` if it could not start.
 fn conversion_delay(
     volume: &Volume,
     operation: Option<&Operation>,
     fault: &OperationFault,
 ) -> Duration {
     let last = volume.activity.retry_delay;
+    // A user doesn't want it now.
     if *fault == OperationFault::Cancelled {
-        last.max(24 * HOUR)
-    } else if operation.is_some_and(|it| it.stopping_since.is_some()) {
-        last.saturating_mul(10).clamp(MINUTE, WEEK)
-    } else {
-        last.saturating_mul(2).clamp(FIRST_DELAY, HOUR).max(last)
+        return last.max(24 * HOUR);
     }
+    // The attempt has stopped the services in vain, and the next one would do so again.
+    if operation.is_some_and(|conversion| conversion.stopping_since.is_some()) {
+        return last.saturating_mul(10).clamp(MINUTE, WEEK);
+    }
+    let doubled = last.saturating_mul(2).clamp(FIRST_DELAY, HOUR);
+    last.max(doubled)
 }
 
+/// The delay after a failed standby round. `round` is `None` if it could not start.
 fn round_delay(volume: &Volume, round: Option<&Operation>, fault: &OperationFault) -> Duration {
     let last = volume.activity.retry_delay;
+    if round.is_some_and(|round| was_costly(volume, round)) {
+        return last.saturating_mul(4).clamp(SHORT_LIMIT, 2 * HOUR);
+    }
     let policy = volume.policy();
-    let is_costly = round.is_some_and(|round| {
-        let sent = round.progress.bytes;
-        let is_full_copy = sent > 0 && !renews_standby(volume, round);
-        is_full_copy || sent >= LARGE_INCREMENT
-    });
-    // An automatic failover needs a recent copy.
+    // An automatic failover needs a recent copy, so a long interval doesn't lengthen the delay.
     let interval = if policy.auto_failover.is_some() {
         Duration::ZERO
     } else {
         policy.standby.unwrap_or_default()
     };
-    if is_costly {
-        last.saturating_mul(4).clamp(SHORT_LIMIT, 2 * HOUR)
-    } else if *fault == OperationFault::Cancelled {
-        interval.max(SHORT_LIMIT)
-    } else {
-        last.saturating_mul(2).clamp(FIRST_DELAY, interval.clamp(SHORT_LIMIT, LONG_LIMIT))
+    // A user has cancelled it, which skips one round.
+    if *fault == OperationFault::Cancelled {
+        return interval.max(SHORT_LIMIT);
     }
+    let max_delay = interval.clamp(SHORT_LIMIT, LONG_LIMIT);
+    last.saturating_mul(2).clamp(FIRST_DELAY, max_delay)
 }
 
+/// Whether the round has sent a part of a full copy, or a large increment.
+fn was_costly(volume: &Volume, round: &Operation) -> bool {
+    let sent = round.progress.bytes;
+    let is_full_copy = sent > 0 && !renews_standby(volume, round);
+    is_full_copy || sent >= LARGE_INCREMENT
+}
+
+/// Whether the round goes to the node that already has the standby copy.
 fn renews_standby(volume: &Volume, round: &Operation) -> bool {
     volume.activity.standby.as_ref().is_some_and(|it| it.node == round.node)
 }
 
-/// The standby node gets a second attempt, because any other node needs a full copy.
+/// Whether the failure counts against the round's node. The standby node gets a second attempt first, because
+/// any other node needs a full copy.
 fn is_fault_of_target(volume: &Volume, round: &Operation, fault: &OperationFault) -> bool {
     use CopyFault::{PeerFailed, PeerTimedOut, PeerUnreachable};
     let is_of_peer = matches!(
         fault,
         OperationFault::Copy(PeerFailed { .. } | PeerTimedOut { .. } | PeerUnreachable { .. })
     );
-    let gets_second_attempt =
-        renews_standby(volume, round) && volume.activity.retry_delay.is_zero();
+    let is_first_failure = volume.activity.retry_delay.is_zero();
+    let gets_second_attempt = is_first_failure && renews_standby(volume, round);
     is_of_peer && !gets_second_attempt
 }
 
@@ -128,7 +143,7 @@ pub(super) fn round_at(view: &Snapshot, volume: &Volume) -> Option<ClusterTime> 
     if !has_news {
         return Some(failed_at.after(delay));
     }
-    // The full copy itself may be what takes the node down.
+    // Costly rounds still pause, because the full copy itself may be what takes the node down.
     if delay > LONG_LIMIT {
         return Some(failed_at.after(LONG_LIMIT));
     }

@@ -37,6 +37,7 @@ pub struct VolumeDecision {
 }
 
 impl VolumeDecision {
+    /// Makes the decision fail if the volume's spec or the decisions about it change first.
     pub(crate) fn expect_unchanged(&mut self, volume: &Volume) {
         let object = ObjectId::Volume(volume.id);
         let meta = &volume.meta;
@@ -45,6 +46,7 @@ impl VolumeDecision {
         self.expect.extend(versions.map(|what| Expect { object, what }));
     }
 
+    /// Replaces the volume's activity, provided that the volume is unchanged.
     pub(super) fn set(&mut self, volume: &Volume, activity: VolumeActivity) {
         self.expect_unchanged(volume);
         self.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
@@ -66,13 +68,19 @@ impl<'v> Running<'v> {
         volume.operations().filter_map(|it| Self::of(view, it)).collect()
     }
 
+    /// Finds all volumes that take part in the operation; `None` if it has ended.
     pub(super) fn of(view: &'v Snapshot, operation: &Operation) -> Option<Self> {
-        let nodes = operation.nodes.iter().chain([&operation.node]);
-        let all = nodes.flat_map(|node| view.volumes_concerning(*node)).map(Arc::as_ref);
-        let all = all.flat_map(|volume| volume.operations().map(move |it| (volume, it)));
-        let mut volumes: Vec<(&Volume, &Operation)> =
-            all.filter(|(_, it)| it.id == operation.id).collect();
-        volumes.sort_by(|left, right| left.0.name().cmp(right.0.name()));
+        let mut volumes: Vec<(&'v Volume, &'v Operation)> = Vec::new();
+        for node in operation.nodes.iter().chain([&operation.node]) {
+            for volume in view.volumes_concerning(*node) {
+                let volume: &'v Volume = Arc::as_ref(volume);
+                for recorded in volume.operations().filter(|recorded| recorded.id == operation.id) {
+                    volumes.push((volume, recorded));
+                }
+            }
+        }
+        volumes.sort_by(|(left, _), (right, _)| left.name().cmp(right.name()));
+        // A volume may concern several of the nodes.
         volumes.dedup_by_key(|(volume, _)| volume.id);
         Self::new(volumes)
     }
@@ -84,8 +92,12 @@ impl<'v> Running<'v> {
 
     /// The volumes in a node's job. Both ends of a transfer have all of them.
     pub(super) fn part(&self, node: NodeId) -> Option<Self> {
-        let volumes = self.volumes.iter().copied();
-        Self::new(volumes.filter(|(_, it)| it.nodes.is_empty() || it.node == node).collect())
+        let mut volumes = self.volumes.clone();
+        volumes.retain(|(_, operation)| {
+            let is_one_job = operation.nodes.is_empty();
+            is_one_job || operation.node == node
+        });
+        Self::new(volumes)
     }
 
     /// The part of each node that reports a result.
@@ -105,6 +117,7 @@ impl<'v> Running<'v> {
         if self.operation.kind.is_transfer() { self.first.node } else { Some(self.operation.node) }
     }
 
+    /// Begins the phase `Stopping`, or the one after it. The pause counts from the first of them.
     pub(super) fn enter(&self, phase: OperationPhase, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
@@ -116,16 +129,20 @@ impl<'v> Running<'v> {
         decision
     }
 
+    /// Ends the operation with that fault in all its volumes.
     pub(super) fn fail(&self, fault: OperationFault, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
-        let is_of_schedule =
+        let is_scheduled_backup =
             self.operation.kind == OperationKind::Backup && self.operation.is_scheduled;
-        let has_several_groups = self.volumes.iter().any(|(_, it)| it.group > 0);
-        let is_joint = is_of_schedule && has_several_groups && fault != OperationFault::Cancelled;
+        let has_several_groups = self.volumes.iter().any(|(_, operation)| operation.group > 0);
+        // After a scheduled backup of several groups has failed, each group gets another attempt alone.
+        let retries_alone =
+            is_scheduled_backup && has_several_groups && fault != OperationFault::Cancelled;
         let slow_group = self.slow_group(&fault);
         for (volume, operation) in &self.volumes {
-            // Each group gets another attempt alone, unless that would only freeze it in vain again.
-            let fault = if is_joint && slow_group != Some(operation.group) {
+            // The group that was too slow gets none, because that would only freeze it in vain again.
+            let was_too_slow = slow_group == Some(operation.group);
+            let fault = if retries_alone && !was_too_slow {
                 OperationFault::StackBackupFailed { cause: Box::new(fault.clone()) }
             } else {
                 fault.clone()
@@ -141,9 +158,11 @@ impl<'v> Running<'v> {
         let OperationFault::Copy(CopyFault::PlainPauseExceeded { volume, .. }) = fault else {
             return None;
         };
-        self.volumes.iter().find(|(it, _)| it.name() == volume).map(|(_, it)| it.group)
+        let (_, operation) = self.volumes.iter().find(|(member, _)| member.name() == volume)?;
+        Some(operation.group)
     }
 
+    /// The outcome if the operation succeeds now. A failover that ran as a move still counts as a failover.
     pub(super) fn success(&self, now: ClusterTime) -> OperationOutcome {
         let Operation { id, kind, failover_began_as, stopping_since, .. } = *self.operation;
         let kind = if failover_began_as.is_some() { OperationKind::Failover } else { kind };
@@ -154,31 +173,26 @@ impl<'v> Running<'v> {
 
     /// Why the node of the new copies does not report all of them; `None` if it does.
     pub(super) fn missing_copy(&self, view: &Snapshot) -> Option<OperationFault> {
-        let is_missing = |it: &&Operation| {
-            view.node(&it.node).is_none_or(|node| node.volume(&it.copy).is_none())
-        };
-        let missing = self.volumes.iter().map(|(_, it)| *it).find(is_missing)?;
-        let node = node_name(view, missing.node);
-        Some(OperationFault::CopyMissing { node, copy: missing.copy.clone() })
+        for (_, operation) in &self.volumes {
+            let is_reported = view
+                .node(&operation.node)
+                .is_some_and(|node| node.volume(&operation.copy).is_some());
+            if !is_reported {
+                let node = node_name(view, operation.node);
+                return Some(OperationFault::CopyMissing { node, copy: operation.copy.clone() });
+            }
+        }
+        None
     }
 
-    /// Makes the new copies current.
+    /// Makes the new copies current, and records the old ones. Fails the operation if a new copy is missing.
     pub(super) fn switch(&self, view: &Snapshot, now: ClusterTime) -> VolumeDecision {
         if let Some(fault) = self.missing_copy(view) {
             return self.fail(fault, now);
         }
         let mut decision = VolumeDecision::default();
-        let mut outcome = self.success(now);
-        outcome.warnings.extend(failover::late_loss(view, self, now));
+        let outcome = self.switch_outcome(view, now);
         let lost_writes = auto_failover::lost_writes(view, self, now);
-        // The outage of the services began with the loss of that node, not with this operation.
-        let old_node = self.first.node.and_then(|node| view.node(&node));
-        let was_out_of_service = old_node.is_none_or(|node| {
-            node.status.state != NodeState::Ready || node.pool_fault(self.first.name()).is_some()
-        });
-        if was_out_of_service {
-            outcome.pause = Duration::ZERO;
-        }
         for &(volume, operation) in &self.volumes {
             let node = operation.node;
             let name = operation.copy.clone();
@@ -194,17 +208,33 @@ impl<'v> Running<'v> {
                 auto_failover::record_loss(&mut activity, volume.generation, lost);
             }
             decision.set(volume, activity.clone());
-            // This also forgets the standby copy and the sources of moves.
+            // Adopting forgets the standby copy and the sources of moves, so those that stay valid are set again.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
-            if let Some(mut activity) = continued(view, volume, operation, activity, now) {
-                // The later writes in one old copy of a group, such as a log, are useless without the others.
+            if let Some(mut kept) = continued(view, volume, operation, activity, now) {
+                // A record with a snapshot removes a failover's old copy unless it has later writes. In a group,
+                // all stay: the later writes in one old copy, such as a log, are useless without the others.
                 if self.volumes.len() > 1 {
-                    activity.superseded.retain(|it| it.snapshot.is_empty());
+                    kept.superseded.retain(|record| record.snapshot.is_empty());
                 }
-                decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
+                decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(kept)));
             }
         }
         decision
+    }
+
+    /// The outcome of a switch that happens now.
+    fn switch_outcome(&self, view: &Snapshot, now: ClusterTime) -> OperationOutcome {
+        let mut outcome = self.success(now);
+        outcome.warnings.extend(failover::late_loss(view, self, now));
+        let old_node = self.first.node.and_then(|node| view.node(&node));
+        let was_out_of_service = old_node.is_none_or(|node| {
+            node.status.state != NodeState::Ready || node.pool_fault(self.first.name()).is_some()
+        });
+        // The outage of the services began with the loss of that node, not with this operation.
+        if was_out_of_service {
+            outcome.pause = Duration::ZERO;
+        }
+        outcome
     }
 }
 
@@ -218,11 +248,6 @@ fn continued(
     now: ClusterTime,
 ) -> Option<VolumeActivity> {
     let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { return None };
-    // A label may have returned after the tasks were told to stop.
-    let leaves_pool = operation.kind == OperationKind::Convert
-        && !VolumeGroup::of(view, volume).needs_pool()
-        && is_pooled(view, volume);
-    activity.leaves_pool |= leaves_pool;
     if operation.kind == OperationKind::Restore {
         // A replaced copy that doesn't join the history stays an old copy, and must not become obsolete.
         restore::kept_for(view, volume)?;
@@ -230,23 +255,36 @@ fn continued(
         activity.forget_failures();
         return Some(activity);
     }
+    // The labels are read again, because one may have returned after the tasks were told to stop.
+    let leaves_pool = operation.kind == OperationKind::Convert
+        && !VolumeGroup::of(view, volume).needs_pool()
+        && is_pooled(view, volume);
+    activity.leaves_pool |= leaves_pool;
     if operation.kind.has_last_pass() {
+        let arrives_at_standby =
+            activity.standby.as_ref().is_some_and(|standby| standby.node == operation.node);
         // A standby copy on a third node stays valid, but would keep that node's pool after the last label.
-        if leaves_pool || activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
+        if arrives_at_standby || leaves_pool {
             obsolete::leave_standby(&mut activity);
         }
         activity.moved_from.push(MovedCopy { node: volume.node?, copy, moved_at: now });
-        activity.moved_from.drain(..activity.moved_from.len().saturating_sub(MAX_MOVED));
+        let excess = activity.moved_from.len().saturating_sub(MAX_MOVED);
+        activity.moved_from.drain(..excess);
     } else if operation.kind == OperationKind::Failover {
-        // The source of a later move has writes that the standby copy lacks, so it must not expire.
-        let standby_at = activity.standby.as_ref().map(|it| it.round_started_at);
-        activity.moved_from.retain(|it| Some(it.moved_at) <= standby_at);
+        // A recorded source expires. That of a move after the last round has writes that the standby copy lacks,
+        // so its record is dropped.
+        let last_round = activity.standby.as_ref().map(|standby| standby.round_started_at);
+        activity.moved_from.retain(|source| last_round.is_some_and(|at| source.moved_at <= at));
         obsolete::leave_current(&mut activity, volume);
         activity.orphaned_writer = None;
     } else {
+        // An import brings unrelated data.
         return None;
     }
-    activity.superseded.iter_mut().for_each(|it| it.awaits_round = !leaves_pool);
+    // The next round may need one of these copies as its parent. Outside the pool, no round follows.
+    for record in &mut activity.superseded {
+        record.awaits_round = !leaves_pool;
+    }
     if operation.kind == OperationKind::Move {
         obsolete::leave_earlier_sources(view, operation.node, &mut activity);
     }
@@ -260,23 +298,35 @@ pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivi
     let operation = activity.running_mut(outcome.kind).take();
     if let Some(fault) = &outcome.fault {
         retry::record_failure(volume, outcome.kind, fault, &mut activity);
-        operation.iter().for_each(|it| obsolete::leave_unfinished(&mut activity, it));
-    }
-    match (&operation, &mut activity.release_point) {
-        (Some(it), _) if it.kind == OperationKind::Backup => activity.backup_group = it.group,
-        (Some(it), Some(point)) if it.kind == OperationKind::Snapshot && it.is_scheduled => {
-            let missing = outcome.fault.clone().map(|fault| OperationWarning::NoRestorePoint {
-                volume: volume.name().to_owned(),
-                cause: Box::new(fault),
-            });
-            point.warning = missing.or_else(|| outcome.warnings.first().cloned());
+        if let Some(operation) = &operation {
+            obsolete::leave_unfinished(&mut activity, operation);
         }
-        _ => {}
+    }
+    if let Some(operation) = &operation {
+        if operation.kind == OperationKind::Backup {
+            activity.backup_group = operation.group;
+        }
+        // The leader schedules a restore point only for a release, which then shows the warning.
+        let is_for_release = operation.kind == OperationKind::Snapshot && operation.is_scheduled;
+        if is_for_release && let Some(point) = &mut activity.release_point {
+            point.warning = restore_point_warning(volume, outcome);
+        }
     }
     activity.outcomes.retain(|it| it.kind != outcome.kind);
     activity.outcomes.push(outcome.clone());
     record_damage(volume, outcome, &mut activity);
     activity
+}
+
+/// Why a restore point with that outcome is missing or imperfect; `None` if it is neither.
+fn restore_point_warning(volume: &Volume, outcome: &OperationOutcome) -> Option<OperationWarning> {
+    match &outcome.fault {
+        Some(fault) => Some(OperationWarning::NoRestorePoint {
+            volume: volume.name().to_owned(),
+            cause: Box::new(fault.clone()),
+        }),
+        None => outcome.warnings.first().cloned(),
+    }
 }
 
 /// The next step for a volume.

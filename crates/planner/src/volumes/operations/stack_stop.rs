@@ -20,28 +20,51 @@ use crate::volumes::group::is_unreachable;
 /// How often the restore looks at the tasks. Those without volumes mark no volume for the planner.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// `None` once the stack's reachable tasks have ended, and for any other operation.
+/// Stops the services of a stack that is being restored, and waits for their tasks. `None` once the reachable
+/// tasks have ended, and for any other operation.
 pub(super) fn step(view: &Snapshot, running: &Running<'_>, now: ClusterTime) -> Option<Step> {
     let operation = running.operation;
     let services = Vec::from_iter(view.services_in(&operation.stack_restore()?.name));
-    let started = Vec::from_iter(services.iter().copied().filter(|it| !it.is_stopped()));
+    let to_stop = Vec::from_iter(services.iter().copied().filter(|service| !service.is_stopped()));
     // The restore may still fail, and must not leave a migration half done.
-    let migrations = started.iter().filter(|it| !operation.force && is_migration(view, it));
-    let migration = migrations.flat_map(|it| live_tasks(view, it)).find(|it| it.may_have_process());
-    if migration.is_none() && !started.is_empty() {
-        return Some(Step::Decide(stop(running, &started)));
+    if !operation.force
+        && let Some(migration) = running_migration(view, &to_stop)
+    {
+        return Some(await_task(view, running, &services, migration, now));
     }
-    let task = migration.or_else(|| services.iter().flat_map(|it| live_tasks(view, it)).next())?;
+    if !to_stop.is_empty() {
+        return Some(Step::Decide(stop(running, &to_stop)));
+    }
+    let task = services.iter().flat_map(|service| live_tasks(view, service)).next()?;
+    Some(await_task(view, running, &services, task, now))
+}
+
+/// A task of these services that may be in the middle of a migration.
+fn running_migration<'v>(view: &'v Snapshot, services: &[&'v Service]) -> Option<&'v Task> {
+    let migrations = services.iter().copied().filter(|service| is_migration(view, service));
+    migrations.flat_map(|service| live_tasks(view, service)).find(|task| task.may_have_process())
+}
+
+/// Waits for `task` to end. Fails the restore once the stack's `services` have used up their time to stop.
+fn await_task(
+    view: &Snapshot,
+    running: &Running<'_>,
+    services: &[&Service],
+    task: &Task,
+    now: ClusterTime,
+) -> Step {
     // At worst, the services use their grace periods one after another.
-    let grace = services
-        .iter()
-        .filter_map(|it| view.tasks_of_service(&it.id).map(|task| stop_time(view, task)).max());
-    let limit = grace.fold(STOP_TIMEOUT, Duration::saturating_add);
-    if now.since(operation.stopping_since.unwrap_or(now)) < limit {
-        return Some(Step::Wait(Some(now.after(POLL_INTERVAL))));
+    let mut limit = STOP_TIMEOUT;
+    for service in services {
+        let grace = view.tasks_of_service(&service.id).map(|own| stop_time(view, own)).max();
+        limit = limit.saturating_add(grace.unwrap_or_default());
+    }
+    let waited = now.since(running.operation.stopping_since.unwrap_or(now));
+    if waited < limit {
+        return Step::Wait(Some(now.after(POLL_INTERVAL)));
     }
     let fault = OperationFault::StopTimedOut { task: task.name(), limit };
-    Some(Step::Decide(running.fail(fault, now)))
+    Step::Decide(running.fail(fault, now))
 }
 
 /// The tasks that still run on a reachable node, or have yet to get their order to stop.
@@ -54,6 +77,7 @@ fn live_tasks<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Task> {
     tasks.filter(is_live).collect()
 }
 
+/// Stops the services, and records them in the operation, so that they start again when it ends.
 fn stop(running: &Running<'_>, services: &[&Service]) -> VolumeDecision {
     let mut decision = VolumeDecision::default();
     for &(volume, operation) in &running.volumes {

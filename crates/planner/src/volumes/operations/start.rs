@@ -86,18 +86,29 @@ impl OperationRequest {
         }
     }
 
+    /// Whether it restores a state that a node keeps, as opposed to a backup.
     pub(super) fn has_local_source(&self) -> bool {
         self.source.as_ref().is_some_and(|it| it.kind != SourceKind::Backup)
     }
 
+    /// The new operation as `volume` records it. `node` becomes [`Operation::node`].
     pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: ClusterTime) -> Operation {
         use OperationKind::{Backup, Check, Cleanup, Expire, Failover, Import};
-        let is_copied = self.kind == Import;
         let copy = match self.kind {
+            // These make no copy. An import or a cleanup names one that exists.
             Backup | Check | Cleanup | Expire | Import => self.copy.clone(),
             OperationKind::Snapshot => String::new(),
-            Failover => volume.activity.standby.iter().map(|it| it.name.as_str()).collect(),
+            Failover => match &volume.activity.standby {
+                Some(standby) => standby.name.clone(),
+                None => String::new(),
+            },
             _ => copy_name(volume.name(), self.kind, self.id),
+        };
+        // The node has already unpacked an import, so nothing is left to copy.
+        let (phase, stopping_since) = if self.kind == Import {
+            (OperationPhase::Stopping, Some(now))
+        } else {
+            (OperationPhase::Copying, None)
         };
         Operation {
             id: self.id,
@@ -107,7 +118,7 @@ impl OperationRequest {
             data_revision: None,
             nodes: Vec::new(),
             reported: None,
-            phase: if is_copied { OperationPhase::Stopping } else { OperationPhase::Copying },
+            phase,
             node,
             copy,
             restore: None,
@@ -117,7 +128,7 @@ impl OperationRequest {
             by_deployer: self.by_deployer,
             force: self.force,
             started_at: now,
-            stopping_since: is_copied.then_some(now),
+            stopping_since,
             progress: OperationProgress::default(),
         }
     }
@@ -148,38 +159,52 @@ pub fn start_operation(
     if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
         return whole_stack::start(view, request, now);
     }
-    let Some(volume) = view.volume_by_name(&request.volume) else {
-        return start_on_new_volume(view, request, ids, now);
-    };
+    match view.volume_by_name(&request.volume) {
+        Some(volume) => start_on_existing_volume(view, volume, request, now),
+        None => start_on_new_volume(view, request, ids, now),
+    }
+}
+
+/// Starts the operation on `volume`, and on the members of its group that take part.
+fn start_on_existing_volume(
+    view: &Snapshot,
+    volume: &Volume,
+    request: &OperationRequest,
+    now: ClusterTime,
+) -> Result<VolumeDecision, OperationRefusal> {
     // While the current copies can be read, a failover runs as a move.
-    let (moving, note) = as_move(view, volume, request)?.unzip();
-    let actual = moving.as_ref().unwrap_or(request);
-    let failover_began_as = (request.kind == OperationKind::Failover).then_some(actual.kind);
-    let Checked { volumes, node, mut warnings } = check(view, volume, actual, now)?;
-    warnings.extend(note);
+    let (move_request, move_note) = as_move(view, volume, request)?.unzip();
+    let runs_as = move_request.as_ref().unwrap_or(request);
+    let failover_began_as = (request.kind == OperationKind::Failover).then_some(runs_as.kind);
+    let Checked { volumes, node, mut warnings } = check(view, volume, runs_as, now)?;
+    warnings.extend(move_note);
     if request.kind == OperationKind::Backup {
-        let services = VolumeGroup::of(view, volume).services.into_iter().map(|(it, _)| it);
+        let services =
+            VolumeGroup::of(view, volume).services.into_iter().map(|(service, _)| service);
         warnings.extend(Ephemeral::of(view, services).iter().map(Ephemeral::not_saved));
     }
     warnings.extend(restore::review(view, request, &volumes, node)?);
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
-    for &volume in &volumes {
-        let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
-        let data_revision = stack_revision(view, &volume.stack);
-        *activity = activity.with(Operation {
+    for &member in &volumes {
+        let operation = Operation {
             failover_began_as,
-            data_revision,
-            restore: restore::part_in(view, request, volume, node)?,
-            ..actual.operation(volume, node, now)
-        });
+            data_revision: stack_revision(view, &member.stack),
+            restore: restore::part_in(view, request, member, node)?,
+            ..runs_as.operation(member, node, now)
+        };
+        let updated = changed.entry(member.id).or_insert_with(|| member.clone());
+        updated.activity = updated.activity.with(operation);
     }
-    changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
-    budget::admit(view, actual, &volumes, &mut decision, now)?;
+    for updated in changed.values() {
+        decision.set(updated, updated.activity.clone());
+    }
+    budget::admit(view, runs_as, &volumes, &mut decision, now)?;
     Ok(decision)
 }
 
-/// The volumes whose operations the request replaces, without these operations.
+/// Ends the operations of `volumes` that exclude the request. Returns an updated copy of each volume that had
+/// a part in one. Refuses if one of these operations doesn't give way.
 pub(super) fn end_other_operations(
     view: &Snapshot,
     volumes: &[&Volume],
@@ -188,32 +213,44 @@ pub(super) fn end_other_operations(
 ) -> Result<BTreeMap<VolumeId, Volume>, OperationRefusal> {
     let mut changed = BTreeMap::new();
     for volume in volumes {
-        let all = Running::all_of(view, volume);
-        for running in all.iter().filter(|it| it.operation.kind.excludes(request.kind)) {
-            let Operation { kind, is_scheduled, .. } = *running.operation;
-            if !gives_way(view, running, request) {
+        for running in Running::all_of(view, volume) {
+            if !running.operation.kind.excludes(request.kind) {
+                continue;
+            }
+            if !gives_way(view, &running, request) {
                 return Err(OperationRefusal::Busy {
                     why: volume.busy_reason().unwrap_or_default(),
                 });
             }
-            let fault = Some(OperationFault::Replaced { by: request.kind.as_str().to_owned() });
-            let outcome = OperationOutcome { fault, ..running.success(now) };
-            for &(other, operation) in &running.volumes {
-                let other: &mut Volume = changed.entry(other.id).or_insert_with(|| other.clone());
-                if is_scheduled {
-                    // Without an outcome, the replaced operation is due again afterwards.
-                    *other.activity.running_mut(kind) = None;
-                    obsolete::leave_unfinished(&mut other.activity, operation);
-                    if kind == OperationKind::Convert {
-                        retry::record_giving_way(operation, now, &mut other.activity);
-                    }
-                } else {
-                    other.activity = ended(other, &outcome);
-                }
-            }
+            end_replaced(&running, request.kind, now, &mut changed);
         }
     }
     Ok(changed)
+}
+
+/// Ends `running` in each of its volumes, and keeps the updated volumes in `changed`.
+fn end_replaced(
+    running: &Running<'_>,
+    replaced_by: OperationKind,
+    now: ClusterTime,
+    changed: &mut BTreeMap<VolumeId, Volume>,
+) {
+    let Operation { kind, is_scheduled, .. } = *running.operation;
+    let fault = Some(OperationFault::Replaced { by: replaced_by.as_str().to_owned() });
+    let outcome = OperationOutcome { fault, ..running.success(now) };
+    for &(volume, operation) in &running.volumes {
+        let updated: &mut Volume = changed.entry(volume.id).or_insert_with(|| volume.clone());
+        if is_scheduled {
+            // Without an outcome, the replaced operation is due again afterwards.
+            *updated.activity.running_mut(kind) = None;
+            obsolete::leave_unfinished(&mut updated.activity, operation);
+            if kind == OperationKind::Convert {
+                retry::record_giving_way(operation, now, &mut updated.activity);
+            }
+        } else {
+            updated.activity = ended(updated, &outcome);
+        }
+    }
 }
 
 /// Whether the request may replace a running operation that excludes it.
@@ -228,13 +265,17 @@ fn gives_way(view: &Snapshot, running: &Running<'_>, request: &OperationRequest)
     if !request.kind.switches_copy() {
         return false;
     }
+    // With `--force`, a move or a restore interrupts work that keeps the current copy, such as a backup.
     if request.force && !kind.switches_copy() {
         return true;
     }
-    // The managers notice a dead host only after its heartbeat has timed out.
+    // The operation is stuck on a node that doesn't answer. That node counts as down only after its heartbeat
+    // has timed out, and the request shouldn't wait for that.
     running.parts().iter().any(|part| is_node_unreachable(view, part.worker()))
 }
 
+/// Creates the requested volume together with its operation. Only an import, a restore and the removal of
+/// backups can do without an existing volume.
 fn start_on_new_volume(
     view: &Snapshot,
     request: &OperationRequest,
@@ -261,10 +302,13 @@ fn start_on_new_volume(
 /// first task.
 pub(crate) fn empty_volume(view: &Snapshot, id: VolumeId, name: &str, stack: &str) -> Volume {
     let mut declared = BTreeMap::new();
-    for user in
-        users_of(view, name, 1).into_iter().filter(|it| it.spec.annotations.stack() == stack)
-    {
-        for mount in Mounter::of_service(user).mounts_of(name, 1) {
+    // The volume has no slot yet, so the mounts of the first one count.
+    let slot = 1;
+    for user in users_of(view, name, slot) {
+        if user.spec.annotations.stack() != stack {
+            continue;
+        }
+        for mount in Mounter::of_service(user).mounts_of(name, slot) {
             declared.extend(declared_labels(&mount.labels));
         }
     }
@@ -282,14 +326,15 @@ pub(super) struct Checked<'v> {
     pub(super) warnings: Vec<String>,
 }
 
-/// Checks everything except other operations.
+/// Checks that the request can start, and finds its volumes and its node. The caller checks for running
+/// operations that exclude it.
 pub(super) fn check<'v>(
     view: &'v Snapshot,
     volume: &'v Volume,
     request: &OperationRequest,
     now: ClusterTime,
 ) -> Result<Checked<'v>, OperationFault> {
-    use OperationKind::{Backup, Convert, Failover, Import, Move, Restore, RestoreAs, Standby};
+    use OperationKind::{Failover, Import, Move, Restore, RestoreAs};
     let name = volume.name();
     let kind = request.kind;
     if volume.scope == VolumeScope::PerNode {
@@ -299,24 +344,19 @@ pub(super) fn check<'v>(
     let mut group = VolumeGroup::of(view, volume);
     let mut warnings = Vec::new();
     if kind == Move && request.node.is_some() {
-        // A restore or an adoption on another node can split a group, and a move joins it again.
-        group.volumes.retain(|it| it.id == volume.id || it.node != request.node);
+        // A restore or an adoption on another node can split a group. A move joins it again, and leaves out
+        // the members that are already on the target.
+        group.volumes.retain(|member| member.id == volume.id || member.node != request.node);
     }
     let node = choose_node(view, volume, &group, request, now, &mut warnings)?;
     if kind == RestoreAs {
         check_free_name(view, &request.new_volume, None)?;
     }
-    let takes_part = |member: &&Volume| match kind {
-        Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
-        Convert => group.to_convert(view).iter().any(|other| other.id == member.id),
-        Restore if request.with_group => {
-            // A backup of one folder cannot replace its volume.
-            let is_partial = !request.has_local_source() && member.policy().path.is_some();
-            member.id == volume.id || !is_partial
-        }
-        _ => member.id == volume.id,
-    };
-    let (volumes, others): (Vec<_>, Vec<_>) = group.volumes.iter().copied().partition(takes_part);
+    let (volumes, left_out): (Vec<&Volume>, Vec<&Volume>) = group
+        .volumes
+        .iter()
+        .copied()
+        .partition(|member| takes_part(view, request, volume, &group, member));
     // These give up the current copy, to which a task on a lost node may still write.
     if matches!(kind, Restore | Import | Failover) {
         warnings.extend(check_old_writers(view, &volumes, request)?);
@@ -325,15 +365,37 @@ pub(super) fn check<'v>(
     if matches!(kind, Import | Failover) && volume.node != Some(node) {
         warnings.extend(check_target(view, &group, node).err().map(|fault| fault.with_advice()));
     }
+    // The user may expect the whole group to get other data.
     if kind == Import || (kind == Restore && request.with_group) {
-        warnings.extend(others.iter().map(|other| {
-            format!(
+        for other in left_out {
+            warnings.push(format!(
                 "volume {} shares services with {name}, and keeps its current data",
                 other.name()
-            )
-        }));
+            ));
+        }
     }
     Ok(Checked { volumes, node, warnings })
+}
+
+/// Whether a `member` of the group takes part in the operation on the `requested` volume.
+fn takes_part(
+    view: &Snapshot,
+    request: &OperationRequest,
+    requested: &Volume,
+    group: &VolumeGroup<'_>,
+    member: &Volume,
+) -> bool {
+    use OperationKind::{Backup, Convert, Failover, Move, Restore, Standby};
+    match request.kind {
+        Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
+        Convert => group.to_convert(view).iter().any(|other| other.id == member.id),
+        Restore if request.with_group => {
+            // A backup of one folder cannot replace its volume.
+            let is_partial = !request.has_local_source() && member.policy().path.is_some();
+            member.id == requested.id || !is_partial
+        }
+        _ => member.id == requested.id,
+    }
 }
 
 /// Checks that the cluster has a backup repository if the request needs one, and may write to it.
@@ -351,7 +413,7 @@ fn check_repository(view: &Snapshot, request: &OperationRequest) -> Result<(), O
     Ok(())
 }
 
-/// The node for [`Operation::node`].
+/// The node for [`Operation::node`]. For a failover, adds the writes that it leaves behind to `warnings`.
 fn choose_node(
     view: &Snapshot,
     volume: &Volume,
@@ -374,20 +436,33 @@ fn choose_node(
         OperationKind::Snapshot => pooled_source(view, group),
         Failover => standby_node(view, volume, now, warnings),
         Check | Cleanup | Expire | Restore | RestoreAs | Import => {
-            let node = request
-                .node
-                .or_else(|| request.source.as_ref()?.node)
-                .or_else(|| view.volume_node(volume))
-                .ok_or_else(|| OperationFault::NoNode { volume: volume.name().to_owned() })?;
-            let has_choice =
-                !matches!(request.kind, Check | Cleanup) && !request.has_local_source();
-            let hint = if has_choice { "choose another one with --node" } else { "" };
-            Ok(ready(view, node).ok_or_else(|| not_ready(view, node, hint))?.id)
+            requested_node(view, volume, request)
         }
     }
 }
 
-/// A volume that returns from its history may have left old copies with its name on other nodes. They stay.
+/// The node that the request or its source names, or else the volume's own. It must be ready.
+fn requested_node(
+    view: &Snapshot,
+    volume: &Volume,
+    request: &OperationRequest,
+) -> Result<NodeId, OperationFault> {
+    let source_node = request.source.as_ref().and_then(|source| source.node);
+    let Some(node) = request.node.or(source_node).or_else(|| view.volume_node(volume)) else {
+        return Err(OperationFault::NoNode { volume: volume.name().to_owned() });
+    };
+    if let Some(ready_node) = ready(view, node) {
+        return Ok(ready_node.id);
+    }
+    // Checks, cleanups and restores from a node's own history can't run elsewhere.
+    let is_tied_to_node = matches!(request.kind, OperationKind::Check | OperationKind::Cleanup)
+        || request.has_local_source();
+    let hint = if is_tied_to_node { "" } else { "choose another one with --node" };
+    Err(not_ready(view, node, hint))
+}
+
+/// Checks that a new volume may have this name: it is valid, and neither the managers nor a node know it.
+/// `source` is the state that the volume is restored from.
 pub(super) fn check_free_name(
     view: &Snapshot,
     name: &str,
@@ -396,13 +471,16 @@ pub(super) fn check_free_name(
     if !is_volume_name(name) {
         return Err(OperationFault::InvalidName { volume: name.to_owned() });
     }
-    let history = source.filter(|it| it.kind == SourceKind::Local && it.volume == name);
-    let is_old_copy = |node: &&Node| {
-        history.and_then(|it| it.node).is_some_and(|home| home != node.id)
-            && node.volume(name).is_some_and(|it| it.mark.is_some())
+    // A volume that returns from its history may have left old copies with its name on other nodes. They stay.
+    let own_history =
+        source.filter(|source| source.kind == SourceKind::Local && source.volume == name);
+    let history_node = own_history.and_then(|source| source.node);
+    let has_old_copy = |node: &Node| {
+        history_node.is_some_and(|home| home != node.id)
+            && node.volume(name).is_some_and(|copy| copy.mark.is_some())
     };
-    let node = view.nodes_reporting(name).find(|it| !is_old_copy(it));
-    let node = node.map(|node| hostname(node).to_owned());
+    let holder = view.nodes_reporting(name).find(|node| !has_old_copy(node));
+    let node = holder.map(|holder| hostname(holder).to_owned());
     if node.is_some() || view.volume_by_name(name).is_some() {
         return Err(OperationFault::NameTaken { volume: name.to_owned(), node });
     }
@@ -455,36 +533,40 @@ fn target(
     if let Some(node) = request.node {
         return check_target(view, group, node).map(|()| node);
     }
-    let is_candidate = |node: &Node| node.id != source.id && node.peer_addr().is_some();
-    let is_untied =
-        |it: &Node| is_candidate(it) && check_move(view, &group.services, it.id).is_ok();
-    let rank = |node: &Node| Rank::of(view, volume, node);
-    let ranks = BTreeSet::from_iter(view.nodes().map(|it| rank(it)));
-    let best =
-        |wanted| best_node_for(view, &group.services, |it| rank(it) == wanted && is_untied(it));
-    ranks.into_iter().find_map(best).ok_or_else(|| {
-        let mut others = view.nodes().filter(|it| it.takes_tasks() && is_candidate(it));
-        let tied = others.find_map(|it| check_move(view, &group.services, it.id).err());
-        tied.unwrap_or_else(|| OperationFault::NoTarget { volumes: group.names() })
-    })
+    let can_receive = |node: &Node| node.id != source.id && node.peer_addr().is_some();
+    let services_can_follow = |node: &Node| check_move(view, &group.services, node.id).is_ok();
+    let rank_of = |node: &Node| Rank::of(view, volume, node);
+    // The best rank comes first. Among the nodes of one rank, the services' placement decides.
+    for rank in BTreeSet::from_iter(view.nodes().map(|node| rank_of(node))) {
+        let best = best_node_for(view, &group.services, |node| {
+            rank_of(node) == rank && can_receive(node) && services_can_follow(node)
+        });
+        if let Some(node) = best {
+            return Ok(node);
+        }
+    }
+    // No node fits. If a host folder or a device ties a service to its node, the fault says so.
+    for node in view.nodes().filter(|node| node.takes_tasks() && can_receive(node)) {
+        check_move(view, &group.services, node.id)?;
+    }
+    Err(OperationFault::NoTarget { volumes: group.names() })
 }
 
-/// Returns a warning if the user accepts a task that may still write.
+/// Looks for a task on a lost node that may still write to the volumes. Fails if no lease will stop it. With
+/// `--force`, returns a warning instead.
 fn check_old_writers(
     view: &Snapshot,
     volumes: &[&Volume],
     request: &OperationRequest,
 ) -> Result<Option<String>, OperationFault> {
     for volume in volumes {
-        match orphaned_writer(view, volume) {
-            Some(writer) if request.force => {
-                let service = &writer.service;
-                return Ok(Some(format!("service {service} may still write to the old copy")));
-            }
-            Some(writer) if writer.lease_ends_at.is_none() => {
-                return Err(orphan_needs_force(view, volume, writer));
-            }
-            _ => {}
+        let Some(writer) = orphaned_writer(view, volume) else { continue };
+        if request.force {
+            let service = &writer.service;
+            return Ok(Some(format!("service {service} may still write to the old copy")));
+        }
+        if writer.lease_ends_at.is_none() {
+            return Err(orphan_needs_force(view, volume, writer));
         }
     }
     for task in tasks_of(view, volumes.iter().copied()) {

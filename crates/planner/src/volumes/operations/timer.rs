@@ -55,20 +55,21 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     start_due(builder, volume).or_else(|| follow_label(builder, volume))
 }
 
-/// Converts a group that is not where its labels want it. Without a standby label, no round will release the copies
-/// that wait for one, so they become stale copies.
+/// Follows a change of the group's standby or history labels: converts a group that is not where they want it,
+/// and drops the records that no longer apply.
 fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
-    let awaits_round = volume.activity.superseded.iter().any(|it| it.awaits_round);
+    let awaits_round = volume.activity.superseded.iter().any(|copy| copy.awaits_round);
     let may_convert = chooses_storage(volume) && volume.copy.has_data();
     if !may_convert && !awaits_round {
         return Step::Wait(None);
     }
     let group = VolumeGroup::of(view, volume);
     builder.examined += group.examined;
+    // Without a standby label, no round will release the copies that wait for one. They become stale copies.
     if awaits_round && group.standby_interval().is_none() {
         let mut activity = volume.activity.clone();
-        activity.superseded.retain(|it| !it.awaits_round);
+        activity.superseded.retain(|copy| !copy.awaits_round);
         let mut decision = VolumeDecision::default();
         decision.set(volume, activity);
         return Step::Decide(decision);
@@ -76,47 +77,71 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if let Some(decision) = conversion::stay_in_pool(&group) {
         return Step::Decide(decision);
     }
-    let kind = OperationKind::Convert;
-    let is_possible = |it: &&Volume| may_start(view, kind) && is_readable(view, it);
-    let Some(first) = group.to_convert(view).first().copied().filter(is_possible) else {
+    let Some(first) = group.to_convert(view).first().copied() else { return Step::Wait(None) };
+    if !may_start(view, OperationKind::Convert) || !is_readable(view, first) {
         return Step::Wait(None);
-    };
+    }
     match conversion::delayed_until(view, &group, builder.now) {
-        None => start(builder, first, &group, kind),
-        until => Step::Wait(until),
+        Some(until) => Step::Wait(Some(until)),
+        None => start(builder, first, &group, OperationKind::Convert),
     }
 }
 
+/// Starts the first backup, check, cleanup or standby round that is due. Otherwise waits for the next one.
 fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
+    // The volume has no data yet, or its node is still adopting a new copy.
     if !matches!(volume.copy, CurrentCopy::Recorded { .. }) {
         return Step::Wait(None);
     }
-    let due = due_times(builder, volume)
-        .into_iter()
-        .filter(|(kind, _)| !is_busy(volume, *kind) && may_start(view, *kind));
-    let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
-    let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
-    if due.is_empty() || !is_readable(view, volume) {
-        return wait;
+    let mut due_kinds = Vec::new();
+    let mut later_times = Vec::new();
+    for (kind, at) in due_times(builder, volume) {
+        if is_busy(volume, kind) || !may_start(view, kind) {
+            continue;
+        }
+        if at <= now {
+            due_kinds.push(kind);
+        } else {
+            later_times.push(at);
+        }
     }
-    // Without a service the data does not change, and new backups would only expire old ones.
+    let mut step = Step::Wait(later_times.into_iter().min());
+    if due_kinds.is_empty() || !is_readable(view, volume) {
+        return step;
+    }
     let group = VolumeGroup::of(view, volume);
     builder.examined += group.examined;
-    let is_mounted = !group.services.is_empty();
-    // A task's health marks its volumes, so the backup needs no timer while it is suspended.
-    let is_suspended = || group.volumes.iter().any(|it| backup_hook::is_suspended(view, it));
-    let is_needed = |kind: &OperationKind| match kind {
-        OperationKind::Cleanup => true,
-        OperationKind::Backup => is_mounted && !is_suspended(),
-        OperationKind::Standby => is_mounted && group.unconverted(view).is_empty(),
-        _ => is_mounted,
-    };
-    let kinds = due.into_iter().map(|(kind, _)| kind).filter(is_needed);
-    kinds.fold(wait, |step, kind| step.or_else(|| start(builder, volume, &group, kind)))
+    for kind in due_kinds {
+        if is_needed(view, &group, kind) {
+            step = step.or_else(|| start(builder, volume, &group, kind));
+        }
+    }
+    step
 }
 
+/// Whether the group has any use for an operation of that kind now.
+fn is_needed(view: &Snapshot, group: &VolumeGroup<'_>, kind: OperationKind) -> bool {
+    if kind == OperationKind::Cleanup {
+        return true;
+    }
+    // Without a service the data does not change, and new backups would only expire old ones.
+    if group.services.is_empty() {
+        return false;
+    }
+    match kind {
+        // A task's health marks its volumes, so the backup needs no timer while it is suspended.
+        OperationKind::Backup => {
+            !group.volumes.iter().any(|member| backup_hook::is_suspended(view, member))
+        }
+        // Rounds send snapshots, so they begin after the conversion.
+        OperationKind::Standby => group.unconverted(view).is_empty(),
+        _ => true,
+    }
+}
+
+/// Starts a scheduled operation, or records why it can't start. Waits while other work comes first.
 fn start(
     builder: &mut PlanBuilder<'_>,
     volume: &Volume,
@@ -140,7 +165,7 @@ fn start(
         && let Some(moved) = volume.activity.moved_from.first()
     {
         // The old copy is already gone, so only its record is left to remove.
-        if !exists(view, volume, moved) {
+        if !is_still_reported(view, volume, moved) {
             let mut activity = volume.activity.clone();
             activity.moved_from.remove(0);
             decision.set(volume, activity);
@@ -162,7 +187,7 @@ fn start(
         }
         // Nobody waits for a refusal, so it is recorded as a failed attempt.
         Err(fault) => {
-            let outcome = OperationOutcome {
+            let failed = OperationOutcome {
                 id: request.id,
                 kind,
                 ended_at: now,
@@ -170,12 +195,12 @@ fn start(
                 warnings: Vec::new(),
                 pause: Duration::ZERO,
             };
-            decision.set(volume, ended(volume, &outcome));
+            decision.set(volume, ended(volume, &failed));
         }
     }
     let is_due_longer = |other: &Volume| {
-        let times = copy_due_at(builder, other).zip(copy_due_at(builder, volume));
-        times.is_some_and(|(other, own)| other < own)
+        let Some(other_due_at) = copy_due_at(builder, other) else { return false };
+        copy_due_at(builder, volume).is_some_and(|own_due_at| other_due_at < own_due_at)
     };
     if has_turn(view, &decision, is_due_longer, now) {
         Step::Decide(decision)
@@ -204,27 +229,34 @@ fn operations<'v>(
         .collect()
 }
 
-/// When the next backup or standby round of an idle volume is due.
+/// When the volume's next backup or standby round is due, to decide which of two volumes goes first. `None` if
+/// it is busy or can't be read. A backup that is already due gets the earliest possible time.
 fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime> {
-    if volume.operation().is_some() || !is_readable(builder.view, volume) {
+    let view = builder.view;
+    if volume.operation().is_some() || !is_readable(view, volume) {
         return None;
     }
-    let due =
-        due_times(builder, volume).into_iter().filter(|(kind, _)| may_start(builder.view, *kind));
-    let times = due.filter_map(|(kind, at)| match kind {
-        // The time of a late backup is always `now`, so standby rounds would overtake it forever.
-        OperationKind::Backup if at <= builder.now => Some(ClusterTime::default()),
-        OperationKind::Standby
-            if VolumeGroup::of(builder.view, volume).unconverted(builder.view).is_empty() =>
-        {
-            Some(at)
+    let mut times = Vec::new();
+    for (kind, at) in due_times(builder, volume) {
+        if !may_start(view, kind) {
+            continue;
         }
-        _ => None,
-    });
-    times.min()
+        // The time of a late backup is always `now`, so standby rounds would overtake it forever.
+        if kind == OperationKind::Backup && at <= builder.now {
+            times.push(ClusterTime::default());
+        }
+        // Rounds begin only after the conversion.
+        if kind == OperationKind::Standby
+            && VolumeGroup::of(view, volume).unconverted(view).is_empty()
+        {
+            times.push(at);
+        }
+    }
+    times.into_iter().min()
 }
 
-/// A new task or a migration that meets a frozen database may exit, which would roll its release back.
+/// Whether a backup waits for a release of the volume's stack. A new task or a migration that meets a frozen
+/// database may exit, which would roll the release back.
 fn awaits_release(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
     newest(view, &volume.stack).is_some_and(|release| {
         release.status.state.is_active() && now.since(release.meta.created_at) < RELEASE_WAIT
@@ -235,7 +267,8 @@ fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
     volume.operations().any(|it| it.kind.excludes(kind))
 }
 
-/// Standby rounds and cleanups destroy copies. After a restore, they wait until all nodes have reported.
+/// Whether the cluster allows scheduled operations of that kind. Standby rounds and cleanups destroy copies, so
+/// after a cluster restore they wait until all nodes have reported.
 fn may_start(view: &Snapshot, kind: OperationKind) -> bool {
     if kind.writes_repository() {
         repository_refusal(view).is_none()
@@ -249,9 +282,11 @@ fn awaits_adoption(view: &Snapshot, volume: &Volume) -> bool {
     matches!(volume.copy, CurrentCopy::Adopted(_)) && is_readable(view, volume)
 }
 
-fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
-    let mut reported = view.node(&moved.node).into_iter().flat_map(|node| &node.volumes);
-    reported.any(|it| it.mark.is_some_and(|mark| (mark.volume, mark.id) == (volume.id, moved.copy)))
+/// Whether the old copy that a move has left is still in its node's report.
+fn is_still_reported(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
+    let Some(node) = view.node(&moved.node) else { return false };
+    let mut marks = node.volumes.iter().filter_map(|copy| copy.mark);
+    marks.any(|mark| mark.volume == volume.id && mark.id == moved.copy)
 }
 
 /// When each operation is due next.
@@ -282,13 +317,14 @@ fn next_backup_at(
     if matches!(failed.fault, Some(OperationFault::StackBackupFailed { .. })) {
         return Some(failed.ended_at);
     }
-    let next = builder.cluster_time(schedule.next(failed.ended_at.wall(builder.clock_ahead))?);
+    let failed_at = failed.ended_at.wall(builder.clock_ahead);
+    let next_scheduled = builder.cluster_time(schedule.next(failed_at)?);
     // An earlier attempt would only freeze the tasks again, and at a time that the user hasn't chosen.
     if failed.fault.as_ref().is_some_and(exceeds_pause_limit) {
-        return Some(next);
+        return Some(next_scheduled);
     }
-    let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
-    Some(next.min(failed.ended_at.after(delay)))
+    let retry_delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
+    Some(next_scheduled.min(failed.ended_at.after(retry_delay)))
 }
 
 /// When the volume's repository is checked next; `None` before its first backup.
@@ -316,7 +352,7 @@ const fn exceeds_pause_limit(fault: &OperationFault) -> bool {
     matches!(fault, OperationFault::Copy(CopyFault::PlainPauseExceeded { .. }))
 }
 
-/// The interval counts from the start of a round, so the time that a round takes doesn't add to it.
+/// When the next standby round is due; `None` on a single host.
 fn round_due_at(
     builder: &PlanBuilder<'_>,
     volume: &Volume,
@@ -326,28 +362,48 @@ fn round_due_at(
     if view.is_single_host() {
         return None;
     }
-    let usable = volume.activity.standby.as_ref().filter(|standby| {
-        // An automatic failover needs a copy on a node that is up. Others give the node their interval to return.
-        let is_lost = volume.policy().auto_failover.is_some() && builder.is_down(standby.node);
-        !is_lost
-            && last_migration(view, volume) <= Some(standby.round_started_at)
-            && !needs_early_round(view, volume)
-    });
-    let regular = usable.map(|it| it.round_started_at.after(interval));
-    let due = retry::round_at(view, volume).or(regular);
-    Some(due.max(first_round_delayed_until(view, volume, builder.now)).unwrap_or_default())
+    let at_once = ClusterTime::default();
+    let due = retry::round_at(view, volume).or_else(|| regular_round_at(builder, volume, interval));
+    let not_before = first_round_delayed_until(view, volume, builder.now);
+    Some(due.max(not_before).unwrap_or(at_once))
+}
+
+/// When the interval of the standby copy ends; `None` if the volume needs a new copy at once.
+fn regular_round_at(
+    builder: &PlanBuilder<'_>,
+    volume: &Volume,
+    interval: Duration,
+) -> Option<ClusterTime> {
+    let view = builder.view;
+    let standby = volume.activity.standby.as_ref()?;
+    // An automatic failover needs a copy on a node that is up. Others give the node their interval to return.
+    if volume.policy().auto_failover.is_some() && builder.is_down(standby.node) {
+        return None;
+    }
+    // The copy lacks what a migration has written since.
+    if last_migration(view, volume).is_some_and(|at| at > standby.round_started_at) {
+        return None;
+    }
+    if needs_early_round(view, volume) {
+        return None;
+    }
+    // The interval counts from the start of a round, so the time that a round takes doesn't add to it.
+    Some(standby.round_started_at.after(interval))
 }
 
 /// True if the last backup has failed before or during the start of a task on the volume.
 fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
-    let failed = failure(volume, OperationKind::Backup)
-        .filter(|it| it.fault != Some(OperationFault::Cancelled));
-    let Some(failed) = failed else { return false };
-    let tasks =
-        view.tasks_mounting(volume.name()).filter(|it| it.wanted() && it.job_iteration.is_none());
-    tasks.map(|task| &task.status).any(|status| {
-        status.state == TaskState::Starting
-            || status.applied_at.after(START_PERIOD) > failed.ended_at
+    let Some(failed) = failure(volume, OperationKind::Backup) else { return false };
+    // A user has ended it, so the start was not the cause.
+    if failed.fault == Some(OperationFault::Cancelled) {
+        return false;
+    }
+    let mut service_tasks = view
+        .tasks_mounting(volume.name())
+        .filter(|task| task.wanted() && task.job_iteration.is_none());
+    service_tasks.any(|task| {
+        let start_ends_at = task.status.applied_at.after(START_PERIOD);
+        task.status.state == TaskState::Starting || failed.ended_at < start_ends_at
     })
 }
 
@@ -362,6 +418,7 @@ fn backup_due_at(volume: &Volume, clock: ClockReading) -> Option<Timestamp> {
         // time.
         Some(taken_at) if taken_at > wall.after(MAX_SKEW) => Some(wall),
         Some(taken_at) => schedule.next(taken_at),
+        // The wall clock was ahead when the volume was created, so its age comes from the cluster's clock.
         None if created_at > wall => schedule.next(volume.meta.created_at.wall(clock.ahead)),
         None => schedule.next(created_at),
     }
@@ -371,6 +428,16 @@ fn backup_due_at(volume: &Volume, clock: ClockReading) -> Option<Timestamp> {
 fn overdue_by(volume: &Volume, clock: ClockReading) -> Option<Duration> {
     let late = clock.wall().since(backup_due_at(volume, clock)?);
     (late > HOUR).then_some(late)
+}
+
+/// Whether a backup with a hook has begun within the last hour. It may have been suspended overnight with the
+/// hook's service, and is then late when it begins.
+fn is_catching_up(volume: &Volume, now: ClusterTime) -> bool {
+    let has_hook = policy(volume).before.is_some();
+    has_hook
+        && volume.operations().any(|operation| {
+            operation.kind == OperationKind::Backup && now.since(operation.started_at) < HOUR
+        })
 }
 
 impl VolumeStatus {
@@ -401,49 +468,53 @@ impl VolumeStatus {
         }
         let volume = &self.volume;
         let name = || volume.name().to_owned();
-        let failed = [Backup, Check, Cleanup].map(|kind| last_failure(volume, kind, clock.now));
-        let warnings =
-            volume.activity.outcome(Backup).into_iter().flat_map(|it| it.warnings.clone());
-        let warned = warnings
-            .map(|it| ProtectionFault::BackupWarned { volume: name(), cause: Box::new(it) });
-        // A backup that was suspended overnight is late when it begins.
-        let catches_up = policy(volume).before.is_some()
-            && volume
-                .operations()
-                .any(|it| it.kind == Backup && clock.now.since(it.started_at) < HOUR);
-        let late =
-            if self.is_backup_suspended || catches_up { None } else { overdue_by(volume, clock) };
-        let overdue = late.map(|late| ProtectionFault::BackupOverdue { volume: name(), late });
-        failed.into_iter().flatten().chain(warned).chain(overdue).collect()
+        let mut faults = Vec::new();
+        for kind in [Backup, Check, Cleanup] {
+            faults.extend(last_failure(volume, kind, clock.now));
+        }
+        if let Some(last_backup) = volume.activity.outcome(Backup) {
+            for warning in &last_backup.warnings {
+                let cause = Box::new(warning.clone());
+                faults.push(ProtectionFault::BackupWarned { volume: name(), cause });
+            }
+        }
+        if self.is_backup_suspended || is_catching_up(volume, clock.now) {
+            return faults;
+        }
+        if let Some(late) = overdue_by(volume, clock) {
+            faults.push(ProtectionFault::BackupOverdue { volume: name(), late });
+        }
+        faults
     }
 
-    /// The same for its standby copy.
+    /// The failed conversion of the volume's group, or else its failed, incomplete and overdue standby copy.
     #[must_use]
     pub fn standby_faults(&self, now: ClusterTime) -> Vec<ProtectionFault> {
         let volume = &self.volume;
         let name = || volume.name().to_owned();
-        let mut unconverted = self.unconverted.iter();
-        if let Some(failed) =
-            unconverted.find_map(|it| last_failure(it, OperationKind::Convert, now))
-        {
-            return vec![failed];
+        for member in &self.unconverted {
+            if let Some(failed) = last_failure(member, OperationKind::Convert, now) {
+                return vec![failed];
+            }
         }
         // Such a volume gets no rounds, so none can be late.
         if !self.is_used() || self.missing_second_node.is_some() {
             return Vec::new();
         }
         let Some(interval) = policy(volume).standby else { return Vec::new() };
-        let incomplete = self
-            .standby_problem
-            .clone()
-            .map(|it| ProtectionFault::StandbyIncomplete { volume: name(), cause: Box::new(it) });
-        let max_age = interval.saturating_add(interval.max(MIN_ROUND_TIME));
-        let age = volume.activity.standby.as_ref().map(|standby| now.since(standby.taken_at));
-        let overdue = age
-            .filter(|age| *age > max_age)
-            .map(|age| ProtectionFault::StandbyOverdue { volume: name(), age });
-        let failed = last_failure(volume, OperationKind::Standby, now);
-        [failed, incomplete, overdue].into_iter().flatten().collect()
+        let mut faults = Vec::from_iter(last_failure(volume, OperationKind::Standby, now));
+        if let Some(problem) = &self.standby_problem {
+            let cause = Box::new(problem.clone());
+            faults.push(ProtectionFault::StandbyIncomplete { volume: name(), cause });
+        }
+        if let Some(standby) = &volume.activity.standby {
+            let allowed_round_time = interval.max(MIN_ROUND_TIME);
+            let age = now.since(standby.taken_at);
+            if age > interval.saturating_add(allowed_round_time) {
+                faults.push(ProtectionFault::StandbyOverdue { volume: name(), age });
+            }
+        }
+        faults
     }
 }
 
@@ -462,11 +533,12 @@ pub(crate) fn last_failure(
     })
 }
 
+/// The outcome of the volume's last operation of that kind, if it has failed.
 fn failure(volume: &Volume, kind: OperationKind) -> Option<&OperationOutcome> {
     volume.activity.outcome(kind).filter(|outcome| outcome.fault.is_some())
 }
 
-/// A policy applies to a `single` volume with data.
+/// The volume's policy. It is empty unless this is a `single` volume with data.
 fn policy(volume: &Volume) -> VolumePolicy {
     let applies = volume.scope == VolumeScope::Single && volume.copy.has_data();
     if applies { volume.policy().clone() } else { VolumePolicy::default() }

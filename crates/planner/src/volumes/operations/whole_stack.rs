@@ -28,7 +28,7 @@ pub(super) fn start(
     now: ClusterTime,
 ) -> Result<VolumeDecision, OperationRefusal> {
     let stack = request.stack.as_str();
-    let is_backup = request.kind == Backup;
+    // Of the requests with a volume, only that for a restore point comes here.
     if !request.volume.is_empty() {
         return Err(OperationRefusal::PointOfVolume);
     }
@@ -41,16 +41,19 @@ pub(super) fn start(
     if volumes.is_empty() {
         return Err(nothing_to_save(view, request, &warnings));
     }
-    if !is_backup && volumes.iter().any(|it| it.activity.snapshot.is_some()) {
+    let is_restore_point = request.kind == OperationKind::Snapshot;
+    if is_restore_point && volumes.iter().any(|volume| volume.activity.snapshot.is_some()) {
         return Err(OperationRefusal::PointInProgress { stack: stack.to_owned() });
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
     for (volume, operation) in point.operations(view, request, now) {
-        let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
-        *activity = activity.with(operation);
+        let updated = changed.entry(volume.id).or_insert_with(|| volume.clone());
+        updated.activity = updated.activity.with(operation);
     }
-    changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
+    for updated in changed.values() {
+        decision.set(updated, updated.activity.clone());
+    }
     budget::admit(view, request, &volumes, &mut decision, now)?;
     Ok(decision)
 }
@@ -119,10 +122,12 @@ fn no_history(view: &Snapshot, stack: &str) -> OperationRefusal {
 /// The volumes that the stack owns or its tasks mount, sorted by name.
 fn volumes_of<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Volume> {
     let tasks = view.services_in(stack).flat_map(|it| view.tasks_of_service(&it.id));
-    let mounts = tasks.filter(|it| it.wanted()).flat_map(|it| &it.volumes);
-    let mounted = BTreeSet::from_iter(mounts.map(|it| it.mount.name.as_str()));
+    let mut mounted = BTreeSet::<&str>::new();
+    for task in tasks.filter(|task| task.wanted()) {
+        mounted.extend(task.volumes.iter().map(|used| used.mount.name.as_str()));
+    }
     let mut volumes: Vec<&Volume> = view.volumes().map(AsRef::as_ref).collect();
-    volumes.retain(|it| it.stack == stack || mounted.contains(it.name()));
+    volumes.retain(|volume| volume.stack == stack || mounted.contains(volume.name()));
     volumes.sort_by(|left, right| left.name().cmp(right.name()));
     volumes
 }
@@ -159,26 +164,34 @@ pub(super) fn scheduled<'v>(
     }
     let schedule = &volume.policy().schedule;
     for other in view.volumes().filter(|it| it.stack == volume.stack) {
-        if other.policy().schedule == *schedule
-            && !point.has(other)
-            && may_join(view, other)
-            && let Ok(group) = check(view, other, request, now)
+        if other.policy().schedule != *schedule || point.has(other) {
+            continue;
+        }
+        // A group that can't be saved now is left out, so that it costs no other its backup.
+        if may_join(view, other)
+            && let Ok(other_group) = check(view, other, request, now)
         {
-            point.add(&group);
+            point.add(&other_group);
         }
     }
     point
 }
 
-/// Members are saved one after another, within their disruption budget.
+/// Whether the volume's group may share a scheduled backup with the stack's other groups.
 fn may_join(view: &Snapshot, volume: &Volume) -> bool {
     let group = VolumeGroup::of(view, volume);
-    let is_ready = |it: &&Volume| {
-        it.activity.operation.is_none()
-            && it.activity.outcome(Backup).is_none_or(|last| last.fault.is_none())
-            && !backup_hook::is_suspended(view, it)
-    };
-    !group.services.is_empty()
-        && group.services.iter().all(|(it, _)| !it.spec.has_members())
-        && group.volumes.iter().all(is_ready)
+    // Without a service, it gets no scheduled backups.
+    if group.services.is_empty() {
+        return false;
+    }
+    // Members are saved one after another, within their disruption budget.
+    if group.services.iter().any(|(service, _)| service.spec.has_members()) {
+        return false;
+    }
+    group.volumes.iter().all(|volume| {
+        let is_idle = volume.activity.operation.is_none();
+        // After a failure, the group is saved separately.
+        let has_failed = volume.activity.outcome(Backup).is_some_and(|last| last.fault.is_some());
+        is_idle && !has_failed && !backup_hook::is_suspended(view, volume)
+    })
 }
