@@ -18,10 +18,12 @@ pub(crate) fn blocked_update(
     if !service.is_updating() {
         return None;
     }
+    // A service without a budget is never blocked.
     max_parallelism(view, service)?;
     let broken = broken_slots(view, service, now);
     let outdated = replaced_tasks(view, service);
     let running = outdated.iter().filter_map(|id| view.task(id)).filter(|it| runs(view, it));
+    // The update begins with the unhealthy members, and among equals with the broken ones.
     let next =
         running.min_by_key(|task| (task.status.is_healthy(), !broken.contains(&task.slot)))?;
     let over = check_disruption(view, &[stop_order(next, Reason::Updated)], now).err()?;

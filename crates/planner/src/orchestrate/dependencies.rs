@@ -32,35 +32,43 @@ pub(crate) fn unmet_dependency(view: &Snapshot, service: &Service) -> Option<Unm
         .or_else(|| restarting_dependency(view, service))
 }
 
+/// The first entry of `depends_on` that is not met, and that applies to the service's next tasks.
 fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    let mut missing =
-        service.spec.depends_on.iter().filter(|it| !is_met(view, service, it)).peekable();
-    missing.peek()?;
-    // Only the newest task counts, because an earlier release may have had the same spec. A rollback
-    // returns to a spec whose migration has already completed.
+    let dependencies = service.spec.depends_on.iter();
+    let mut unmet = dependencies.filter(|dependency| !is_met(view, service, dependency)).peekable();
+    // If all are met, the tasks need no look.
+    unmet.peek()?;
+    // Only the newest task counts, because an earlier release may have had the same spec.
     let started = view.tasks_of_service(&service.id).filter(|task| has_passed_dependencies(task));
     let newest = started.max_by_key(|task| task.meta.spec_version);
-    let is_first_start = newest.is_none();
-    let is_rollback = service.update_state().is_some_and(UpdateState::is_rollback);
-    let is_first_run = !is_rollback && !newest.is_some_and(|it| it.is_up_to_date(service));
-    let missing = missing.find(|dependency| {
+    let has_started_before = newest.is_some();
+    // A rollback returns to a spec whose migration has already completed.
+    let is_migrated = service.update_state().is_some_and(UpdateState::is_rollback)
+        || newest.is_some_and(|task| task.is_up_to_date(service));
+    for dependency in unmet {
         let other = view.service_by_name(&dependency.service);
-        match dependency.condition {
+        let is_waived = match dependency.condition {
             DependencyCondition::Started | DependencyCondition::Healthy => {
                 // As in Compose, a file can turn a dependency off, such as a database that production has
                 // elsewhere.
                 let has_no_replicas = other.is_some_and(|other| {
                     other.spec.mode == ServiceMode::Replicated { replicas: 0 }
                 });
-                is_first_start && !has_no_replicas
+                has_started_before || has_no_replicas
             }
             // If a migration service was removed, a service that has run before does not wait for it.
-            DependencyCondition::Completed => is_first_run && (is_first_start || other.is_some()),
+            DependencyCondition::Completed => {
+                is_migrated || (has_started_before && other.is_none())
+            }
+        };
+        if !is_waived {
+            let name = dependency.service.clone();
+            let condition = dependency.condition;
+            let fault = TaskFault::AwaitsDependency { service: name.clone(), condition };
+            return Some(UnmetDependency { service: name, fault, is_of_release: false });
         }
-    })?;
-    let service = missing.service.clone();
-    let fault = TaskFault::AwaitsDependency { service, condition: missing.condition };
-    Some(UnmetDependency { service: missing.service.clone(), fault, is_of_release: false })
+    }
+    None
 }
 
 /// A task is past its dependencies once a node has it, even before its process starts.
@@ -69,6 +77,7 @@ fn has_passed_dependencies(task: &Task) -> bool {
     task.may_run() || task.has_run() || has_ended || task.status.container.is_some()
 }
 
+/// Whether the service that `dependency` names meets its condition now. Tasks on lost nodes don't count.
 pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
     let Some(service) = view.service_by_name(&dependency.service) else { return false };
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| !view.is_lost(task));
@@ -79,14 +88,16 @@ pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependen
             _ => task.wanted() && task.status.has_process(),
         }),
         DependencyCondition::Healthy => {
+            // A sidecar ignores its primary's port probe, because it may be what listens on that port.
             let is_sidecar = chain(view, &dependent.spec).iter().any(|it| it.id == service.id);
             tasks.filter(|task| task.wanted()).any(|task| {
                 if is_sidecar { is_healthy_for_sidecars(task) } else { task.status.is_healthy() }
             })
         }
         DependencyCondition::Completed => {
-            !service.update_state().is_some_and(UpdateState::is_rollback)
-                && has_completed(view, service)
+            // After a rollback, a completed task is one of the earlier spec.
+            let is_rolled_back = service.update_state().is_some_and(UpdateState::is_rollback);
+            !is_rolled_back && has_completed(view, service)
         }
     }
 }
@@ -95,36 +106,43 @@ pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependen
 /// present run. For a global service, nodes that are down are ignored.
 fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
-    let counts = |task: &Task| {
-        !view.is_lost(task) && (task.wanted() || task.ended_by_itself() || task.was_interrupted())
+    let is_current = |task: &Task| {
+        task.job_iteration == iteration && (iteration.is_some() || task.is_up_to_date(service))
     };
-    let mut slots = BTreeMap::new();
+    let mut is_done_by_slot = BTreeMap::new();
     for task in view.tasks_of_service(&service.id) {
-        let slot_key = task.slot_key();
-        if task.job_iteration != iteration || iteration.is_none() && !task.is_up_to_date(service) {
+        if !is_current(task) {
             // The tasks before this one belong to an earlier release, which may have had the same spec.
-            slots.remove(&slot_key);
-        } else if counts(task) {
-            *slots.entry(slot_key).or_insert(false) |= task.status.state == TaskState::Complete;
+            is_done_by_slot.remove(&task.slot_key());
+            continue;
+        }
+        // A task that the managers have stopped is no attempt.
+        let is_attempt = task.wanted() || task.ended_by_itself() || task.was_interrupted();
+        if is_attempt && !view.is_lost(task) {
+            let is_done = is_done_by_slot.entry(task.slot_key()).or_insert(false);
+            *is_done |= task.status.state == TaskState::Complete;
         }
     }
-    let completed = slots.values().filter(|is_done| **is_done).count() as u64;
+    let completed = is_done_by_slot.values().filter(|is_done| **is_done).count() as u64;
     let needed = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { .. } => service.completions(),
-        ServiceMode::Global | ServiceMode::GlobalJob => (slots.len() as u64).max(1),
+        // A service that has no task yet has not completed.
+        ServiceMode::Global | ServiceMode::GlobalJob => (is_done_by_slot.len() as u64).max(1),
     };
     completed >= needed
 }
 
-/// Holds a sidecar back while its primary has no task at all.
+/// Holds a sidecar back while its primary does not exist, or has no live task.
 pub(crate) fn missing_primary(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let name = service.spec.task.primary()?;
-    let service = name.to_owned();
     let fault = match view.service_by_name(name) {
         Some(primary) if view.tasks_of_service(&primary.id).any(|it| is_live(it)) => return None,
-        Some(_) => TaskFault::AwaitsDependency { service, condition: DependencyCondition::Started },
-        None => TaskFault::PrimaryMissing { service },
+        Some(_) => TaskFault::AwaitsDependency {
+            service: name.to_owned(),
+            condition: DependencyCondition::Started,
+        },
+        None => TaskFault::PrimaryMissing { service: name.to_owned() },
     };
     Some(UnmetDependency { service: name.to_owned(), fault, is_of_release: false })
 }

@@ -25,31 +25,43 @@ pub(super) fn restart(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &
         if !may_restart(dependent) {
             continue;
         }
-        let is_due = |dependency: &Dependency| {
+        let asks_for_restart = |dependency: &Dependency| {
             dependency.restart
                 && dependency.service == service.spec.annotations.name
                 && is_met(view, dependent, dependency)
         };
-        // A release that adds the key long after a failover must not stop all tasks at once.
+        // The spec at the time of the switch counts: a release that adds `restart: true` long after a failover
+        // must not stop all tasks at once.
         let at_switch = dependent.revisions.iter().rfind(|it| it.created_at <= switched_at);
-        if !at_switch.is_some_and(|revision| revision.spec.depends_on.iter().any(is_due)) {
+        let Some(revision) = at_switch else { continue };
+        if !revision.spec.depends_on.iter().any(asks_for_restart) {
             continue;
         }
         for task in view.tasks_of_service(&dependent.id) {
-            if task.wanted() && task.may_run() && task.has_run() && task.ran_at < switched_at {
+            let knows_old_data = task.has_run() && task.ran_at < switched_at;
+            if knows_old_data && task.wanted() && task.may_run() {
                 stop(builder, task, Reason::Restarted, decided_service(dependent).into());
             }
         }
     }
 }
 
-/// The end of the last failover or restore of a volume on which one of the tasks runs.
+/// The end of the last successful failover or restore of a volume on which one of the tasks runs.
 fn last_switch(view: &Snapshot, tasks: &[Arc<Task>]) -> Option<ClusterTime> {
-    let running = tasks.iter().filter(|it| it.wanted() && it.status.has_process());
-    let volumes = running.flat_map(|it| &it.volumes);
-    let volumes = volumes.filter_map(|it| view.volume(&it.copy.as_ref()?.volume));
-    let outcomes = volumes.flat_map(|it| [Failover, Restore].map(|kind| it.activity.outcome(kind)));
-    outcomes.flatten().filter(|it| it.fault.is_none()).map(|it| it.ended_at).max()
+    let running = tasks.iter().filter(|task| task.wanted() && task.status.has_process());
+    let mut last = None;
+    for mount in running.flat_map(|task| &task.volumes) {
+        let Some(copy) = &mount.copy else { continue };
+        let Some(volume) = view.volume(&copy.volume) else { continue };
+        for kind in [Failover, Restore] {
+            if let Some(outcome) = volume.activity.outcome(kind)
+                && outcome.fault.is_none()
+            {
+                last = Option::max(last, Some(outcome.ended_at));
+            }
+        }
+    }
+    last
 }
 
 /// Jobs and migrations must not run again, and members must not stop together.

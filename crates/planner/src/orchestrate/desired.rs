@@ -4,6 +4,7 @@
 //! dirty if only its placement differs and its node also satisfies the new one. The same applies if
 //! only the options for pulling the image differ.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ pub(super) struct DesiredService<'a> {
     pub(super) template: Arc<Template>,
     /// Constraints for the nodes of its tasks.
     pub(super) constraints: Constraints,
+    /// How each spec version of its tasks differs from the present spec.
     versions: BTreeMap<u64, SpecDiff>,
     /// Spec versions of tasks that may end permanently, and that only rotations have outdated.
     rotated: BTreeSet<u64>,
@@ -53,17 +55,18 @@ impl<'a> DesiredService<'a> {
         let mut versions = BTreeMap::new();
         let mut rotated = BTreeSet::new();
         let is_job = service.spec.mode.is_job();
-        let compare = |task: &Task| {
-            if is_job { SpecDiff::Nothing } else { task.template.difference(service) }
-        };
         for task in tasks {
-            versions.entry(task.spec_version()).or_insert_with(|| {
-                let may_end = task.spec().restart.condition != RestartCondition::Any;
-                if may_end && task.template.is_rotated_in(&service.spec) {
-                    rotated.insert(task.spec_version());
-                }
-                compare(task)
+            // The first task of a spec version stands for all of them.
+            let Entry::Vacant(entry) = versions.entry(task.spec_version()) else { continue };
+            entry.insert(if is_job {
+                SpecDiff::Nothing
+            } else {
+                task.template.difference(service)
             });
+            let may_end = task.spec().restart.condition != RestartCondition::Any;
+            if may_end && task.template.is_rotated_in(&service.spec) {
+                rotated.insert(task.spec_version());
+            }
         }
         let runs_to_end = !rotated.is_empty() && service.is_awaited;
         let present = (service.meta.spec_version, &service.spec);
@@ -83,9 +86,11 @@ impl<'a> DesiredService<'a> {
         self.differs_from(builder.view, task)
     }
 
+    /// As [`Self::is_dirty`], without a plan.
     fn differs_from(&self, view: &Snapshot, task: &Task) -> bool {
-        let ignores_rotation =
-            task.status.state == TaskState::Complete || self.runs_to_end && task.may_run();
+        // A rotated secret neither repeats finished work nor interrupts a migration.
+        let is_running_migration = self.runs_to_end && task.may_run();
+        let ignores_rotation = task.status.state == TaskState::Complete || is_running_migration;
         if ignores_rotation && self.rotated.contains(&task.spec_version()) {
             return false;
         }
@@ -93,7 +98,8 @@ impl<'a> DesiredService<'a> {
             Some(SpecDiff::Nothing) => false,
             Some(SpecDiff::Placement) => {
                 let node = task.node.and_then(|node| view.node(&node));
-                !node.is_some_and(|node| self.constraints.met_by(node))
+                let node_still_suits = node.is_some_and(|node| self.constraints.met_by(node));
+                !node_still_suits
             }
             Some(SpecDiff::More) | None => true,
         }
@@ -140,22 +146,31 @@ impl<'a> DesiredService<'a> {
     }
 
     /// True if an ended task is replaced by one with the same old spec, because the update is
-    /// paused or waits for another service. Only the rollback target can get new tasks.
+    /// paused or waits for another service.
     pub(super) fn keeps_spec(&self, builder: &PlanBuilder<'_>, task: &Task) -> bool {
         let has_begun = task.status.state > TaskState::New;
-        self.update_waits(builder)
-            && has_begun
-            && has_previous_spec(self.service, task)
-            && self.is_dirty(builder, task)
-            && refusal(builder.view, self.service, task).is_none()
-            && allows_old_spec(builder.view, self.service, task)
+        if !self.update_waits(builder) || !has_begun {
+            return false;
+        }
+        // Of all old specs, only the rollback target can get new tasks.
+        if !has_previous_spec(self.service, task) || !self.is_dirty(builder, task) {
+            return false;
+        }
+        // A newer image has changed the task's volume.
+        if refusal(builder.view, self.service, task).is_some() {
+            return false;
+        }
+        allows_old_spec(builder.view, self.service, task)
     }
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.
     pub(super) fn successor_template(&self, task: &Task) -> Arc<Template> {
-        match self.service.rollback_target().filter(|it| it.spec_version != task.spec_version()) {
-            Some(it) => Arc::new(Template::of(self.service.id, it.spec_version, &it.spec)),
-            None => Arc::clone(&task.template),
+        match self.service.rollback_target() {
+            // The previous spec has changed since the task was created, as by a rotation.
+            Some(previous) if previous.spec_version != task.spec_version() => {
+                Arc::new(Template::of(self.service.id, previous.spec_version, &previous.spec))
+            }
+            _ => Arc::clone(&task.template),
         }
     }
 
@@ -166,7 +181,7 @@ impl<'a> DesiredService<'a> {
 
     /// Whether the update may rely on a new task. Without a monitor period it does so at once.
     pub(super) fn is_good(&self, new: &Task) -> bool {
-        is_proven(new) || new.status.is_healthy() && self.config().monitor.is_zero()
+        is_proven(new) || (new.status.is_healthy() && self.config().monitor.is_zero())
     }
 
     /// The settings for the present update or rollback.
@@ -184,8 +199,7 @@ impl<'a> DesiredService<'a> {
     }
 }
 
-/// The previous spec of a job, with its version, if the present run began with it and has not ended. A
-/// run whose task found no node takes the present spec instead, which may correct that.
+/// The previous spec of a job, with its version, if the present run began with it and continues with it.
 fn spec_of_run<'s>(
     view: &Snapshot,
     service: &'s Service,
@@ -197,8 +211,14 @@ fn spec_of_run<'s>(
     let found_node = |task: &Task| {
         task.status.state >= TaskState::Assigned && task.desired_reason != Some(Reason::RunAgain)
     };
-    let goes_on = of_run().any(|task| task.spec_version() == previous.spec_version)
-        && of_run().all(|task| found_node(task))
-        && view.can_take(service.id, &previous.spec);
-    goes_on.then_some((previous.spec_version, &*previous.spec))
+    let began_with_previous = of_run().any(|task| task.spec_version() == previous.spec_version);
+    if !began_with_previous {
+        return None;
+    }
+    // A run whose task found no node takes the present spec instead, which may correct that.
+    if !of_run().all(|task| found_node(task)) {
+        return None;
+    }
+    // An object that the previous spec names may be gone, or its port taken.
+    view.can_take(service.id, &previous.spec).then_some((previous.spec_version, &*previous.spec))
 }

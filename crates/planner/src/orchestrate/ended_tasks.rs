@@ -17,11 +17,9 @@ pub(crate) fn drop_changes(task: &Task) -> Vec<Change> {
 
 /// The changes that end a task without a node; empty for all other tasks.
 pub(crate) fn end(task: &Task) -> Vec<Change> {
-    let unassigned = task.status.state < TaskState::Assigned;
-    let end = unassigned.then(|| Change::EndTask {
-        task: task.id,
-        state: TaskState::Shutdown,
-        message: "shut down before it was assigned".to_owned(),
-    });
-    end.into_iter().collect()
+    if task.status.state >= TaskState::Assigned {
+        return Vec::new();
+    }
+    let message = "shut down before it was assigned".to_owned();
+    vec![Change::EndTask { task: task.id, state: TaskState::Shutdown, message }]
 }

@@ -15,8 +15,8 @@ use crate::plan::builder::PlanBuilder;
 pub(crate) fn node(builder: &mut PlanBuilder<'_>, id: NodeId) -> Vec<ServiceId> {
     let view = builder.view;
     let Some(node) = view.node(&id) else { return Vec::new() };
-    let serves = node.spec.availability == Availability::Active;
-    if !serves || node.status.state == NodeState::Down {
+    // A paused node keeps its tasks, and those of a drained or down node are replaced anyway.
+    if node.spec.availability != Availability::Active || node.status.state == NodeState::Down {
         return Vec::new();
     }
     // A task that waits for its predecessor uses no resources yet.
@@ -24,18 +24,17 @@ pub(crate) fn node(builder: &mut PlanBuilder<'_>, id: NodeId) -> Vec<ServiceId> 
     let mut tasks: Vec<&Task> =
         view.tasks_on_node(&id).map(|task| &**task).filter(counts).collect();
     builder.examined += tasks.len();
+    // The oldest tasks get the resources first.
     tasks.sort_by_key(|task| (task.meta.spec_version, task.id));
-    let mut cpus = node.description.nano_cpus;
-    let mut memory = node.description.memory_bytes;
+    let mut free_cpus = node.description.nano_cpus;
+    let mut free_memory = node.description.memory_bytes;
+    let fits = |reserved: i64, free: i64| reserved <= 0 || reserved <= free;
     let mut services = Vec::new();
     for task in tasks {
         let reserved = &task.spec().resources.reservations;
-        let wants_cpus = reserved.nano_cpus;
-        let wants_memory = reserved.memory_bytes;
-        let fits = |wanted: i64, left: i64| wanted <= 0 || wanted <= left;
-        if fits(wants_cpus, cpus) && fits(wants_memory, memory) {
-            cpus = cpus.saturating_sub(wants_cpus);
-            memory = memory.saturating_sub(wants_memory);
+        if fits(reserved.nano_cpus, free_cpus) && fits(reserved.memory_bytes, free_memory) {
+            free_cpus = free_cpus.saturating_sub(reserved.nano_cpus);
+            free_memory = free_memory.saturating_sub(reserved.memory_bytes);
         } else if let Some(service) = task.service() {
             builder.evict(task.id);
             services.push(service);

@@ -51,48 +51,53 @@ pub(crate) fn corrected_kind(view: &Snapshot, service: &Service, now: ClusterTim
     correction(service, &tasks, now).unwrap_or(service.kind)
 }
 
+/// Whether the kind is known without a run: from the spec, or because another service awaits its completion.
 fn is_declared(service: &Service) -> bool {
     service.is_awaited || ServiceKind::declared_by(&service.spec) != ServiceKind::Undecided
 }
 
+/// The kind that one task shows, by the table above; `None` if it decides nothing.
 fn shown_by(task: &Task, service: &Service, now: ClusterTime) -> Option<ServiceKind> {
     let spec = &service.spec;
     let is_repeated = spec.restarts_after_success();
     // A periodic service may work for as long as it pauses.
     let pause = if is_repeated { spec.task.restart.delay } else { Duration::ZERO };
-    let has_run_for = |time: Duration| task.run_time(now) >= time.max(pause);
-    if has_run_for(MAX_ONE_SHOT_RUN) {
+    let run_time = task.run_time(now);
+    if run_time >= MAX_ONE_SHOT_RUN.max(pause) {
         return Some(ServiceKind::Server);
     }
+    // The task has the current spec, apart from rotated secrets, so only its exit shows the kind.
     if task.is_up_to_date(service) || task.template.is_rotated_in(spec) {
         let kind = if is_repeated { ServiceKind::Periodic } else { ServiceKind::OneShot };
         return (task.status.state == TaskState::Complete).then_some(kind);
     }
     // An update replaces the task while it is still up, past its monitor period.
     let is_healthy = matches!(task.verdict, TaskVerdict::Healthy { .. });
-    let is_up = task.status.state == TaskState::Running && is_healthy && has_run_for(pause);
+    let is_up = task.status.state == TaskState::Running && is_healthy && run_time >= pause;
     is_up.then_some(ServiceKind::Server)
 }
 
 /// The other kind, if the `tasks` contradict the first run. One case needs a long run and the other one
 /// excludes it, so the kind cannot alternate.
 fn correction(service: &Service, tasks: &[Arc<Task>], now: ClusterTime) -> Option<ServiceKind> {
-    let mut long_runs = tasks.iter().filter(|task| task.run_time(now) >= MAX_ONE_SHOT_RUN);
-    // A worker whose first version only printed its usage must still be rolled back.
-    if service.kind == ServiceKind::OneShot
-        && long_runs
-            .any(|task| task.status.state == TaskState::Running && !task.is_up_to_date(service))
-    {
-        return Some(ServiceKind::Server);
+    let is_long_run = |task: &Task| task.run_time(now) >= MAX_ONE_SHOT_RUN;
+    match service.kind {
+        // A worker whose first version only printed its usage must still be rolled back.
+        ServiceKind::OneShot => {
+            let update_replaces_long_run = tasks.iter().any(|task| {
+                is_long_run(task)
+                    && task.status.state == TaskState::Running
+                    && !task.is_up_to_date(service)
+            });
+            update_replaces_long_run.then_some(ServiceKind::Server)
+        }
+        // An init container that was replaced halfway completes when a rollback runs it again.
+        ServiceKind::Server if has_completed_in_rollback(service, tasks) => {
+            let had_long_run = tasks.iter().any(|task| is_long_run(task));
+            if had_long_run { None } else { Some(ServiceKind::OneShot) }
+        }
+        _ => None,
     }
-    // An init container that was replaced halfway completes when a rollback runs it again.
-    if service.kind == ServiceKind::Server
-        && has_completed_in_rollback(service, tasks)
-        && long_runs.next().is_none()
-    {
-        return Some(ServiceKind::OneShot);
-    }
-    None
 }
 
 /// Whether the current revision is a rollback, and one of its tasks has completed for good.

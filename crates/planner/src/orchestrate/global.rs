@@ -5,7 +5,6 @@
 //! leaves no node at all, see [`no_node`]. If an update moves the service to other nodes, an old task
 //! serves until a new one is stable.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_types::{NodeId, Reason, Task, TaskState};
@@ -27,33 +26,16 @@ pub(super) fn service(
     only: Option<NodeId>,
     tasks: &[Arc<Task>],
 ) {
-    let mut slots = nodes(tasks);
     let view = builder.view;
-    match only {
-        Some(node) => _ = slots.entry(node).or_insert_with(|| Slot::on(node)),
-        None => view.nodes().for_each(|node| {
-            slots.entry(node.id).or_insert_with(|| Slot::on(node.id));
-        }),
-    }
-    builder.examined += slots.len();
-    let mut by_standing: BTreeMap<u8, Vec<Slot<'_>>> = BTreeMap::new();
-    for (node, slot) in slots {
-        let standing = desired.standing(view.node(&node).map(|it| &**it));
-        by_standing.entry(standing as u8).or_default().push(slot);
-    }
-    let mut take =
-        |standing: Eligibility| by_standing.remove(&(standing as u8)).unwrap_or_default();
-
-    let now = builder.now;
-    let (mut stay, fill): (Vec<_>, Vec<_>) =
-        take(Eligibility::Serves).into_iter().partition(|slot| slot.is_held(now));
-    let [paused, mut unfit, out] =
-        [Eligibility::Paused, Eligibility::Unfit, Eligibility::Out].map(&mut take);
+    let NodeSlots { mut stay, fill, paused, mut unfit, drained, removed } =
+        NodeSlots::of(builder, desired, only, tasks);
     let is_displaced =
         |slot: &Slot<'_>| slot.wanted().any(|task| no_node::is_displaced(view, desired, task));
     if desired.is_paused() {
+        // A paused update leaves the old tasks on the nodes that it has excluded.
         stay.extend(unfit.extract_if(.., |slot| is_displaced(slot)));
     } else if unfit.iter().any(is_displaced) && !no_node::has_node(view, desired) {
+        // The update has excluded all nodes, as after a typo in a constraint.
         return no_node::fail(builder, desired);
     }
     let slots = Slots { stay: &stay, fill: &fill, apart: &paused, exchange: true };
@@ -66,9 +48,60 @@ pub(super) fn service(
     }
     spare_displaced(builder, desired, &mut unfit, stay.iter().chain(&fill));
     unfit.iter().for_each(|slot| clear(builder, slot, Reason::NodeUnfit));
-    out.iter().for_each(|slot| clear(builder, slot, Reason::NodeInvalid));
-    for task in take(Eligibility::Gone).iter().flat_map(|slot| &slot.tasks) {
+    drained.iter().for_each(|slot| clear(builder, slot, Reason::NodeInvalid));
+    for task in removed.iter().flat_map(|slot| &slot.tasks) {
         remove(builder, task, Reason::NodeInvalid, decided_service(desired.service).into());
+    }
+}
+
+/// The slots of a global service, by the [`Eligibility`] of their nodes.
+#[derive(Default)]
+struct NodeSlots<'t> {
+    /// The node should have a task, and needs no new one.
+    stay: Vec<Slot<'t>>,
+    /// The node should have a task, and needs a new one.
+    fill: Vec<Slot<'t>>,
+    /// The node keeps its task, but gets no new one.
+    paused: Vec<Slot<'t>>,
+    /// The node doesn't satisfy the service's requirements.
+    unfit: Vec<Slot<'t>>,
+    /// The node is drained, or its host shuts down.
+    drained: Vec<Slot<'t>>,
+    /// The node was removed from the cluster.
+    removed: Vec<Slot<'t>>,
+}
+
+impl<'t> NodeSlots<'t> {
+    /// Sorts the slots of all nodes, or the slot of the node `only`.
+    fn of(
+        builder: &mut PlanBuilder<'_>,
+        desired: &DesiredService<'_>,
+        only: Option<NodeId>,
+        tasks: &'t [Arc<Task>],
+    ) -> Self {
+        let view = builder.view;
+        let mut slots = nodes(tasks);
+        // A node without tasks has an empty slot.
+        if let Some(node) = only {
+            slots.entry(node).or_insert_with(|| Slot::on(node));
+        } else {
+            for node in view.nodes() {
+                slots.entry(node.id).or_insert_with(|| Slot::on(node.id));
+            }
+        }
+        builder.examined += slots.len();
+        let mut sorted = Self::default();
+        for (node, slot) in slots {
+            match desired.standing(view.node(&node).map(|node| &**node)) {
+                Eligibility::Serves if slot.is_held(builder.now) => sorted.stay.push(slot),
+                Eligibility::Serves => sorted.fill.push(slot),
+                Eligibility::Paused => sorted.paused.push(slot),
+                Eligibility::Unfit => sorted.unfit.push(slot),
+                Eligibility::Out => sorted.drained.push(slot),
+                Eligibility::Gone => sorted.removed.push(slot),
+            }
+        }
+        sorted
     }
 }
 
@@ -80,31 +113,35 @@ fn spare_displaced<'s, 't: 's>(
     unfit: &mut Vec<Slot<'_>>,
     suitable: impl Iterator<Item = &'s Slot<'t>>,
 ) {
-    let view = builder.view;
-    let id = desired.service.id;
-    let serves = |task: &Task| {
-        task.status.state == TaskState::Running && no_node::is_displaced(view, desired, task)
-    };
-    let displaced = unfit.iter().flat_map(|slot| slot.wanted()).filter(|task| serves(task));
-    let old = displaced.map(Task::spec_version).max();
-    let Some(old) = old else { return };
     // A migration has no clients to serve.
     if desired.service.is_awaited {
         return;
     }
-    // A rollback returns to a lower version.
-    let present = desired.service.meta.spec_version;
-    let is_old = |task: &Task| task.spec_version() <= old && task.spec_version() != present;
-    let mut lacking = 0_usize;
-    for slot in suitable.filter(|slot| !slot.wanted().any(is_old)) {
-        if !slot.wanted().any(|task| desired.is_good(task)) {
-            lacking += 1;
-            builder.follow(id);
+    let view = builder.view;
+    let is_displaced = |task: &Task| {
+        task.status.state == TaskState::Running && no_node::is_displaced(view, desired, task)
+    };
+    let displaced = unfit.iter().flat_map(|slot| slot.wanted()).filter(|task| is_displaced(task));
+    let Some(displaced_version) = displaced.map(Task::spec_version).max() else { return };
+    let predates_update = |task: &Task| {
+        // After a rollback, the present version is lower than the displaced one.
+        let is_present = task.spec_version() == desired.service.meta.spec_version;
+        task.spec_version() <= displaced_version && !is_present
+    };
+    let mut to_spare = 0_usize;
+    for slot in suitable {
+        let is_added = !slot.wanted().any(predates_update);
+        if is_added && !slot.wanted().any(|task| desired.is_good(task)) {
+            to_spare += 1;
+            builder.follow(desired.service.id);
         }
     }
+    // The first slots that still serve are spared.
     unfit.retain(|slot| {
-        let is_spared = lacking > 0 && slot.wanted().any(serves);
-        lacking -= usize::from(is_spared);
+        let is_spared = to_spare > 0 && slot.wanted().any(is_displaced);
+        if is_spared {
+            to_spare -= 1;
+        }
         !is_spared
     });
 }

@@ -31,36 +31,20 @@ pub(super) enum Next {
     Continue,
 }
 
-/// Updates the status of the job.
+/// Records the result of the present run, and starts a scheduled run that is due. Returns what to do with the
+/// job's tasks.
 pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run) -> Next {
-    let Some(job) = service.job else { return Next::Continue };
-    let wall = builder.wall();
-    let has_run = job.started_at().is_some();
-    let mut next = job;
-    let mut reason = Reason::RunEnded;
-    if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
-        record(&mut next, outcome, wall);
+    let Some(stored) = service.job else { return Next::Continue };
+    let has_run = stored.started_at().is_some();
+    let mut updated = stored;
+    if has_run && let Some(outcome) = outcome(builder, service, &stored, run) {
+        record(&mut updated, outcome, builder.wall());
     }
-    if let Some(schedule) = service.spec.schedule()
-        && runs_schedule(builder.view, &service.spec.annotations)
-    {
-        let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
-        if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
-            // The next run is due before this one has a result.
-            if has_run && next.outcome().is_none() {
-                let outcome = if is_over { RunOutcome::Failed } else { RunOutcome::Replaced };
-                record(&mut next, outcome, wall);
-            }
-            begin_run(builder, &mut next);
-            reason = Reason::RunDue;
-        }
-        if let Some(at) = schedule.next_run(&next, wall) {
-            builder.wake(service.id, builder.cluster_time(at));
-        }
-    }
-    if next != job {
+    let starts_run = follow_schedule(builder, service, &mut updated, run);
+    if updated != stored {
+        let reason = if starts_run { Reason::RunDue } else { Reason::RunEnded };
         let about = ObjectId::Service(service.id);
-        let change = Change::SetJobStatus(service.id, next);
+        let change = Change::SetJobStatus(service.id, updated);
         builder.decide(reason, about, decided_service(service).into(), vec![change]);
         return Next::Wait;
     }
@@ -68,7 +52,37 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     if !has_run {
         return Next::Wait;
     }
-    if job.outcome() == Some(RunOutcome::TimedOut) { Next::Stop } else { Next::Continue }
+    if stored.outcome() == Some(RunOutcome::TimedOut) { Next::Stop } else { Next::Continue }
+}
+
+/// Begins the next run in `job` if the schedule says so, and returns true in that case. Also requests a plan
+/// for the schedule's next time.
+fn follow_schedule(
+    builder: &mut PlanBuilder<'_>,
+    service: &Service,
+    job: &mut JobStatus,
+    run: Run,
+) -> bool {
+    let Some(schedule) = service.spec.schedule() else { return false };
+    if !runs_schedule(builder.view, &service.spec.annotations) {
+        return false;
+    }
+    let wall = builder.wall();
+    let has_run = job.started_at().is_some();
+    let is_over = !has_run || run.is_idle || job.outcome() == Some(RunOutcome::TimedOut);
+    let starts_run = scheduled_runs::decide(&schedule, job, is_over, wall);
+    if starts_run {
+        // The next run is due before this one has a result.
+        if has_run && job.outcome().is_none() {
+            let outcome = if is_over { RunOutcome::Failed } else { RunOutcome::Replaced };
+            record(job, outcome, wall);
+        }
+        begin_run(builder, job);
+    }
+    if let Some(at) = schedule.next_run(job, wall) {
+        builder.wake(service.id, builder.cluster_time(at));
+    }
+    starts_run
 }
 
 fn begin_run(builder: &PlanBuilder<'_>, job: &mut JobStatus) {
@@ -78,20 +92,28 @@ fn begin_run(builder: &PlanBuilder<'_>, job: &mut JobStatus) {
     job.completions = 0;
 }
 
-/// The result to record now. A result changes when a global job runs on a node that came later, or has returned.
+/// The result to record now; `None` if there is no new one. While the run's timeout lies ahead, requests a plan
+/// for that time.
 fn outcome(
     builder: &mut PlanBuilder<'_>,
     service: &Service,
     job: &JobStatus,
     run: Run,
 ) -> Option<RunOutcome> {
-    let started = match (job.outcome(), run.outcome) {
-        (Some(RunOutcome::TimedOut), _) => return None,
-        (None, Some(outcome)) => return Some(outcome),
-        (Some(recorded), Some(outcome)) => return corrects(recorded, outcome).then_some(outcome),
-        (None, None) => job.last_execution,
+    let recorded = job.outcome();
+    // A timeout is final.
+    if recorded == Some(RunOutcome::TimedOut) {
+        return None;
+    }
+    if let Some(outcome) = run.outcome {
+        // A result changes when a global job runs on a node that came later, or has returned.
+        let is_news = recorded.is_none_or(|recorded| corrects(recorded, outcome));
+        return is_news.then_some(outcome);
+    }
+    let started = match recorded {
+        None => job.last_execution,
         // The run has a result, and another node has begun its part since.
-        (Some(_), None) => run.running_since?,
+        Some(_) => run.running_since?,
     };
     let deadline = started.after(service.spec.job_timeout()?);
     if deadline > builder.now {
@@ -110,14 +132,18 @@ fn corrects(recorded: RunOutcome, outcome: RunOutcome) -> bool {
     }
 }
 
+/// Stores the result of the present run, with the number of runs in a row that did not succeed.
 fn record(job: &mut JobStatus, outcome: RunOutcome, wall: Timestamp) {
-    let (failures, succeeded_at) =
-        job.last_run.map(|last| (last.failures, last.succeeded_at)).unwrap_or_default();
-    let (failures, succeeded_at) = match (outcome, job.outcome()) {
-        (RunOutcome::Succeeded, _) => (0, wall),
-        (_, None | Some(RunOutcome::Succeeded)) => (failures + 1, succeeded_at),
-        (_, Some(_)) => (failures, succeeded_at),
-    };
+    let mut failures = job.last_run.map_or(0, |last| last.failures);
+    let mut succeeded_at = job.last_run.map(|last| last.succeeded_at).unwrap_or_default();
+    // A run whose result is corrected counts as one failure at most.
+    let is_counted = job.outcome().is_some_and(|recorded| recorded != RunOutcome::Succeeded);
+    if outcome == RunOutcome::Succeeded {
+        failures = 0;
+        succeeded_at = wall;
+    } else if !is_counted {
+        failures += 1;
+    }
     let iteration = job.iteration;
     job.last_run = Some(RunResult { iteration, outcome, ended_at: wall, failures, succeeded_at });
 }

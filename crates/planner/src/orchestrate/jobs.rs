@@ -13,7 +13,7 @@ use swarm_types::{NodeId, Reason, Task, TaskState};
 use super::desired::DesiredService;
 use super::job_status::{self, Next, Run};
 use super::replicated::free_numbers;
-use super::serve::{Slots, serve};
+use super::serve::{Slots, complete_rollback, serve};
 use super::stopping::{remove, stop};
 use crate::facts::mounts::concurrency;
 use crate::facts::slots::eligibility::Eligibility;
@@ -28,24 +28,34 @@ pub(super) fn replicated(
     total: u64,
     tasks: &[Arc<Task>],
 ) {
-    let slots = slots(tasks).into_iter().filter(|slot| slot.number <= total);
-    let (stay, rest): (Vec<_>, Vec<_>) = slots.partition(|slot| is_tried(desired, slot));
-    let mut rest: BTreeMap<u64, Slot<'_>> = rest.into_iter().map(|it| (it.number, it)).collect();
-    let running = stay.iter().filter(|slot| runs(builder, desired, slot)).count();
-    let at_once = usize::try_from(concurrency_of_run(desired, at_once)).unwrap_or(usize::MAX);
-    let total = usize::try_from(total).unwrap_or(usize::MAX);
-    let left = total.saturating_sub(stay.len());
-    let mut run = run(desired, &stay, running + left == 0);
-    // A task on a node that is down is about to be replaced, or may still complete.
+    let mut tried = Vec::new();
+    // These slots have only history, such as tasks of earlier runs.
+    let mut untried = BTreeMap::new();
+    for slot in slots(tasks).into_iter().filter(|slot| slot.number <= total) {
+        if is_tried(desired, &slot) {
+            tried.push(slot);
+        } else {
+            untried.insert(slot.number, slot);
+        }
+    }
+    let running = tried.iter().filter(|slot| runs(builder, desired, slot)).count();
+    let yet_to_start = usize::try_from(total).unwrap_or(usize::MAX).saturating_sub(tried.len());
+    let mut run = run(desired, &tried, running == 0 && yet_to_start == 0);
+    // Even an idle run can have a task on a node that is down. It is about to be replaced, or may still
+    // complete, so the run has no result yet.
     if run.running_since.is_some() {
         run.outcome = None;
     }
     if !goes_on(builder, desired, run, tasks) {
         return;
     }
-    let numbers = free_numbers(&stay, at_once.saturating_sub(running).min(left)).into_iter();
-    let fill: Vec<_> = numbers.map(|it| rest.remove(&it).unwrap_or(Slot::new(it))).collect();
-    serve(builder, desired, Slots { stay: &stay, fill: &fill, apart: &[], exchange: true });
+    let max_running = usize::try_from(concurrency_of_run(desired, at_once)).unwrap_or(usize::MAX);
+    let starting_now = max_running.saturating_sub(running).min(yet_to_start);
+    let mut fill = Vec::new();
+    for number in free_numbers(&tried, starting_now) {
+        fill.push(untried.remove(&number).unwrap_or(Slot::new(number)));
+    }
+    serve(builder, desired, Slots { stay: &tried, fill: &fill, apart: &[], exchange: true });
 }
 
 /// `at_once`, or less if the run has begun with the previous spec. Admission has checked the writers of each
@@ -66,54 +76,82 @@ pub(super) fn global(
     only: Option<NodeId>,
     tasks: &[Arc<Task>],
 ) {
-    let view = builder.view;
     let mut slots = nodes(tasks);
-    let all = view.nodes().map(|node| node.id).filter(|node| only.is_none_or(|it| it == *node));
-    for node in all {
-        slots.entry(node).or_insert_with(|| Slot::on(node));
-    }
-    builder.examined += slots.len();
-    let mut stay = vec![];
-    let mut fill = vec![];
-    let mut leave = vec![];
-    let mut gone = vec![];
-    let mut is_over = true;
-    let mut is_interrupted = false;
-    for (node, slot) in slots {
-        is_over &= !runs(builder, desired, &slot);
-        let standing = desired.standing(view.node(&node).map(|it| &**it));
-        // No other node can do the work of this one.
-        let stopped = cut_off(desired, &slot);
-        is_interrupted |= stopped.is_some() && standing != Eligibility::Unfit;
-        let may_retry = |it: &Task| restart::allowed(it, &slot.tasks, builder.now, false);
-        match standing {
-            Eligibility::Serves if stopped.is_some_and(may_retry) => fill.push(slot),
-            Eligibility::Serves if is_tried(desired, &slot) => stay.push(slot),
-            Eligibility::Serves if is_too_new(builder, desired, node) => {}
-            Eligibility::Serves => fill.push(slot),
-            Eligibility::Paused => {}
-            Eligibility::Unfit | Eligibility::Out => leave.push((node, slot)),
-            Eligibility::Gone => gone.push(slot),
+    for node in builder.view.nodes() {
+        if only.is_none_or(|only| only == node.id) {
+            slots.entry(node.id).or_insert_with(|| Slot::on(node.id));
         }
     }
-    let mut run = run(desired, &stay, is_over && fill.is_empty());
-    is_interrupted |= stays_interrupted(desired, &stay);
+    builder.examined += slots.len();
+    let GlobalSlots { stay, fill, excluded, removed, has_running_task, has_cut_off_task } =
+        GlobalSlots::sort(builder, desired, slots);
+    let mut run = run(desired, &stay, !has_running_task && fill.is_empty());
+    // No other node can do the work of one whose task was cut off.
+    let is_interrupted = has_cut_off_task || stays_interrupted(desired, &stay);
     if is_interrupted && run.is_idle && run.outcome != Some(RunOutcome::Failed) {
         run.outcome = Some(RunOutcome::Interrupted);
     }
     if !goes_on(builder, desired, run, tasks) {
         return;
     }
-    for (node, slot) in leave {
-        for task in slot.wanted().filter(|it| !it.status.state.is_terminal()) {
+    for (node, slot) in excluded {
+        for task in slot.wanted().filter(|task| !task.status.state.is_terminal()) {
             let expect = vec![builder.unchanged(node)];
             stop(builder, task, Reason::NodeInvalid, expect);
         }
     }
-    for task in gone.iter().flat_map(|slot| &slot.tasks) {
+    for task in removed.iter().flat_map(|slot| &slot.tasks) {
         remove(builder, task, Reason::NodeInvalid, decided_service(desired.service).into());
     }
     serve(builder, desired, Slots { stay: &stay, fill: &fill, apart: &[], exchange: true });
+}
+
+/// The slots of a global job, by what happens to them.
+#[derive(Default)]
+struct GlobalSlots<'t> {
+    /// Slots that have a task of the present run.
+    stay: Vec<Slot<'t>>,
+    /// Slots that need a task.
+    fill: Vec<Slot<'t>>,
+    /// Slots on nodes that are drained or don't suit the job.
+    excluded: Vec<(NodeId, Slot<'t>)>,
+    /// Slots on nodes that were removed from the cluster.
+    removed: Vec<Slot<'t>>,
+    /// A task of the present run has yet to end, on a node that is up.
+    has_running_task: bool,
+    /// A task was [cut off](cut_off), other than on a node that no longer suits the job.
+    has_cut_off_task: bool,
+}
+
+impl<'t> GlobalSlots<'t> {
+    /// Sorts the slots by the eligibility of their nodes. Those on paused nodes are left out.
+    fn sort(
+        builder: &PlanBuilder<'_>,
+        desired: &DesiredService<'_>,
+        slots: impl IntoIterator<Item = (NodeId, Slot<'t>)>,
+    ) -> Self {
+        let mut sorted = Self::default();
+        for (node, slot) in slots {
+            let standing = desired.standing(builder.view.node(&node).map(|node| &**node));
+            let cut_off_task = cut_off(desired, &slot);
+            sorted.has_running_task |= runs(builder, desired, &slot);
+            sorted.has_cut_off_task |= cut_off_task.is_some() && standing != Eligibility::Unfit;
+            let may_retry = |task: &Task| restart::allowed(task, &slot.tasks, builder.now, false);
+            match standing {
+                // The node is back after a drain or an outage.
+                Eligibility::Serves if cut_off_task.is_some_and(may_retry) => {
+                    sorted.fill.push(slot)
+                }
+                Eligibility::Serves if is_tried(desired, &slot) => sorted.stay.push(slot),
+                Eligibility::Serves if is_too_new(builder, desired, node) => {}
+                Eligibility::Serves => sorted.fill.push(slot),
+                Eligibility::Paused => {}
+                Eligibility::Unfit | Eligibility::Out => sorted.excluded.push((node, slot)),
+                Eligibility::Gone => sorted.removed.push(slot),
+            }
+        }
+        sorted
+    }
 }
 
 /// Whether the node has joined after a scheduled run was due. Such a run doesn't use it.
@@ -133,26 +171,26 @@ fn stays_interrupted(desired: &DesiredService<'_>, slots: &[Slot<'_>]) -> bool {
     !tasks.any(|task| task.job_iteration == desired.iteration() && restart::was_cut_off(task))
 }
 
-/// The state of the present run. `slots` are those that have a task of it.
+/// The state of the present run. `slots` are those that have a task of it; `is_idle` is [`Run::is_idle`].
 fn run(desired: &DesiredService<'_>, slots: &[Slot<'_>], is_idle: bool) -> Run {
     let is_of_run = |task: &Task| task.job_iteration == desired.iteration();
-    let is_complete = |task: &Task| is_of_run(task) && task.status.state == TaskState::Complete;
-    let open: Vec<_> =
-        slots.iter().filter(|it| !it.tasks.iter().any(|it| is_complete(it))).collect();
-    let running = open.iter().filter(|slot| slot.wanted().any(is_of_run));
-    let running = running.flat_map(|slot| &slot.tasks).filter(|task| is_of_run(task));
-    let outcome = if open.is_empty() {
-        RunOutcome::Succeeded
-    } else if open.iter().all(|slot| cut_off(desired, slot).is_some()) {
-        RunOutcome::Interrupted
-    } else {
-        RunOutcome::Failed
+    let is_finished = |slot: &Slot<'_>| {
+        slot.tasks.iter().any(|task| is_of_run(task) && task.status.state == TaskState::Complete)
     };
-    Run {
-        is_idle,
-        outcome: (is_idle && !slots.is_empty()).then_some(outcome),
-        running_since: running.map(|task| task.meta.created_at).min(),
-    }
+    let unfinished: Vec<_> = slots.iter().filter(|slot| !is_finished(slot)).collect();
+    let outcome = if !is_idle || slots.is_empty() {
+        None
+    } else if unfinished.is_empty() {
+        Some(RunOutcome::Succeeded)
+    } else if unfinished.iter().all(|slot| cut_off(desired, slot).is_some()) {
+        Some(RunOutcome::Interrupted)
+    } else {
+        Some(RunOutcome::Failed)
+    };
+    let running_slots = unfinished.iter().filter(|slot| slot.wanted().any(is_of_run));
+    let attempts = running_slots.flat_map(|slot| &slot.tasks).filter(|task| is_of_run(task));
+    let running_since = attempts.map(|task| task.meta.created_at).min();
+    Run { is_idle, outcome, running_since }
 }
 
 /// Updates the status of the job, and stops the tasks that must not run. Returns true if the slots
@@ -163,20 +201,32 @@ fn goes_on(
     run: Run,
     tasks: &[Arc<Task>],
 ) -> bool {
-    let next = job_status::decide(builder, desired.service, run);
-    if next == Next::Wait {
-        return false;
+    match job_status::decide(builder, desired.service, run) {
+        Next::Wait => false,
+        Next::Continue => {
+            stop_earlier(builder, desired, tasks);
+            true
+        }
+        Next::Stop => {
+            stop_earlier(builder, desired, tasks);
+            stop_timed_out(builder, desired, tasks);
+            complete_rollback(builder, desired);
+            false
+        }
     }
-    stop_earlier(builder, desired, tasks);
-    if next == Next::Stop {
-        for task in tasks.iter().filter(|it| it.wanted() && it.status.state != TaskState::Complete)
-        {
+}
+
+/// Stops the unfinished tasks of a run that has timed out.
+fn stop_timed_out(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    tasks: &[Arc<Task>],
+) {
+    for task in tasks {
+        if task.wanted() && task.status.state != TaskState::Complete {
             stop(builder, task, Reason::RunTimedOut, decided_service(desired.service).into());
         }
-        // Completes a rollback.
-        serve(builder, desired, Slots { stay: &[], fill: &[], apart: &[], exchange: true });
     }
-    next == Next::Continue
 }
 
 /// True if the slot has a task of the present run. A task that was stopped before it ran does not
@@ -192,25 +242,26 @@ fn cut_off<'t>(desired: &DesiredService<'_>, slot: &Slot<'t>) -> Option<&'t Task
     if of_run().any(|task| task.wanted() || task.status.state == TaskState::Complete) {
         return None;
     }
-    of_run().rfind(|task| !restart::was_cancelled(task)).filter(|last| !last.ended_by_itself())
+    // A task that was stopped before it ran is no attempt.
+    let last_attempt = of_run().rfind(|task| !restart::was_cancelled(task))?;
+    if last_attempt.ended_by_itself() { None } else { Some(last_attempt) }
 }
 
 /// True if a task of the present run has not ended, and its node is up.
 fn runs(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, slot: &Slot<'_>) -> bool {
     let of_run = slot.wanted().filter(|task| task.job_iteration == desired.iteration());
-    let mut left = of_run.filter(|task| task.status.state != TaskState::Complete);
-    left.any(|task| task.node.is_none_or(|node| !builder.is_down(node)))
+    let mut unfinished = of_run.filter(|task| task.status.state != TaskState::Complete);
+    unfinished.any(|task| task.node.is_none_or(|node| !builder.is_down(node)))
 }
 
 /// Stops the tasks of earlier runs, and tasks that never found a node because of a wrong spec.
 fn stop_earlier(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, tasks: &[Arc<Task>]) {
-    let is_corrected = |task: &Task| {
+    for task in tasks.iter().filter(|task| task.wanted() && !task.status.state.is_terminal()) {
+        let is_of_earlier_run = task.job_iteration != desired.iteration();
+        let is_unplaced = task.status.state < TaskState::Assigned;
         let is_outdated = task.spec_version() != desired.service.meta.spec_version;
-        task.status.state < TaskState::Assigned && is_outdated
-    };
-    let earlier =
-        tasks.iter().filter(|it| it.job_iteration != desired.iteration() || is_corrected(it));
-    for task in earlier.filter(|task| task.wanted() && !task.status.state.is_terminal()) {
-        stop(builder, task, Reason::RunAgain, decided_service(desired.service).into());
+        if is_of_earlier_run || (is_unplaced && is_outdated) {
+            stop(builder, task, Reason::RunAgain, decided_service(desired.service).into());
+        }
     }
 }

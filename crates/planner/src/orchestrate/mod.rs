@@ -64,9 +64,16 @@ pub(crate) fn service(
     let Some(service) = builder.view.service(&id).cloned() else { return };
     dependents::restart(builder, &service, tasks);
     let desired = DesiredService::of(builder.view, &service, tasks);
-    if attached_jobs::remove_left(builder, &desired, tasks)
-        || newer_image::keep(builder, &service, tasks)
-    {
+    // The job of a `swarm run --like` has lost its client, and is being removed.
+    if attached_jobs::remove_left(builder, &desired, tasks) {
+        return;
+    }
+    // A node has refused a task's image, and that is dealt with first.
+    if newer_image::keep(builder, &service, tasks) {
+        return;
+    }
+    // An update has left the job without a node, or was rolled back before its run began.
+    if service.spec.mode.is_job() && no_node::holds_job(builder, &desired, tasks) {
         return;
     }
     match service.spec.mode {
@@ -74,8 +81,6 @@ pub(crate) fn service(
             replicated::service(builder, &desired, replicas, tasks);
         }
         ServiceMode::Global => global::service(builder, &desired, only, tasks),
-        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob
-            if no_node::holds_job(builder, &desired, tasks) => {}
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {
             jobs::replicated(builder, &desired, max_concurrent, service.completions(), tasks);
         }
@@ -86,6 +91,7 @@ pub(crate) fn service(
 /// Plans one task of a removed service. It does not plan the remaining tasks, so removing a service
 /// with many tasks takes linear time.
 pub(crate) fn left_over(builder: &mut PlanBuilder<'_>, service: ServiceId, task: &Task) {
+    // The service was renamed, and its task serves until the successor is ready.
     if predecessors::stands_in(builder.view, service, task) {
         return builder.wake(service, builder.now.after(predecessors::POLL_INTERVAL));
     }

@@ -30,7 +30,8 @@ pub(super) struct NewTask<'a> {
 }
 
 impl NewTask<'_> {
-    /// Adds the task to the plan. Changes of its predecessors are in the same group.
+    /// Adds the task to the plan, and queues it for the scheduler. `changes` are those of its predecessors;
+    /// they go into the same group, under the conditions in `expect`.
     pub(super) fn plan(
         self,
         builder: &mut PlanBuilder<'_>,
@@ -41,21 +42,17 @@ impl NewTask<'_> {
     ) {
         let now = builder.now;
         let service = self.desired.service;
-        let beside = self.beside.map(|task| task.id);
-        let before: Vec<&Task> =
-            self.slot.tasks.iter().copied().filter(|task| Some(task.id) != beside).collect();
-        let start_time = restart_delay::start_time(builder, before.iter().copied(), start_after);
+        let predecessors = self.predecessors();
+        let start_time =
+            restart_delay::start_time(builder, predecessors.iter().copied(), start_after);
+        // A task that must wait for its start time, or for a takeover, is only prepared.
+        let is_held = start_time > now || self.beside.is_some();
+        let desired_state = if is_held { TaskState::Ready } else { self.desired.goal() };
         let template = &self.template();
-        let run = restart::run(template.spec_version, self.desired.iteration());
-        let earlier = match reason {
-            Reason::DependencyAway => Attempts::default(),
-            _ => Attempts::to_remember(&self.slot.tasks, run, template, now),
-        };
+        let earlier = self.earlier_attempts(reason, template, now);
         let id = builder.task_id();
         expect.extend(decided_service(service));
-        expect.extend(restart_delay::not_waited_for(builder, &before));
-        let is_held = start_time > now || beside.is_some();
-        let desired = if is_held { TaskState::Ready } else { self.desired.goal() };
+        expect.extend(restart_delay::not_waited_for(builder, &predecessors));
         changes.push(Change::CreateTask(Box::new(CreateTask {
             id,
             template: NewTemplate::Service {
@@ -64,7 +61,7 @@ impl NewTask<'_> {
             },
             slot: self.slot.number,
             node: self.node(),
-            desired,
+            desired: desired_state,
             replaces: self.slot.newest().map(|task| task.id),
             start_after,
             job_iteration: self.desired.iteration(),
@@ -72,31 +69,51 @@ impl NewTask<'_> {
             earlier_starts: earlier.starts,
             is_move: self.moves_to.is_some(),
         })));
-        let pending = match builder.held_back(service.id).cloned() {
+        let allocation = match builder.held_back(service.id).cloned() {
             Some(fault) if self.may_wait(builder) => Err(Some(fault)),
             _ => allocate::pending(builder, id, template),
         };
-        let is_pending = pending.is_ok();
-        // A task without an address stays in state NEW, and its status names the missing part.
-        changes.push(pending.unwrap_or_else(|missing| Change::ExplainTask(id, missing)));
+        let is_schedulable = allocation.is_ok();
+        // A task that waits for another service or for an address stays in state NEW, and its status says why.
+        changes.push(allocation.unwrap_or_else(|fault| Change::ExplainTask(id, fault)));
         let about = ObjectId::Service(service.id);
         let Some(group) = builder.decide(reason, about, expect, changes) else { return };
         if start_time > now {
             builder.wake(service.id, start_time);
         }
-        if is_pending {
-            builder.wait(self.waiting(id, desired, now, group));
+        if is_schedulable {
+            builder.wait(self.waiting(id, desired_state, now, group));
         }
     }
 
-    /// A task with the present spec of the slot does not wait for other services. The order of a release
-    /// doesn't delay any replacement of a task that has crashed or must move.
+    /// The tasks of the slot that must end before this one starts.
+    fn predecessors(&self) -> Vec<&Task> {
+        let beside = self.beside.map(|task| task.id);
+        self.slot.tasks.iter().copied().filter(|task| Some(task.id) != beside).collect()
+    }
+
+    /// The slot's attempts that count against the restart policy of this task.
+    fn earlier_attempts(&self, reason: Reason, template: &Template, now: ClusterTime) -> Attempts {
+        // The outage of a dependency excuses all failures so far.
+        if reason == Reason::DependencyAway {
+            return Attempts::default();
+        }
+        let run = restart::run(template.spec_version, self.desired.iteration());
+        Attempts::to_remember(&self.slot.tasks, run, template, now)
+    }
+
+    /// Whether this task waits while its service is held back for another one.
     fn may_wait(&self, builder: &PlanBuilder<'_>) -> bool {
-        let is_replacement = self.slot.wanted().any(|it| {
-            it.status.state > TaskState::New && it.job_iteration == self.desired.iteration()
+        // The task keeps the slot's old spec, and the wait is for the new one.
+        if self.again.is_some() {
+            return false;
+        }
+        // The order of a release doesn't delay the replacement of a task that has crashed or must move.
+        let is_replacement = self.slot.wanted().any(|task| {
+            task.status.state > TaskState::New && task.job_iteration == self.desired.iteration()
         });
-        let is_spared = is_replacement && builder.waits_in_release(self.desired.service.id);
-        self.again.is_none() && !is_spared
+        let is_exempt = is_replacement && builder.waits_in_release(self.desired.service.id);
+        !is_exempt
     }
 
     /// The node, if it is fixed.
@@ -105,10 +122,13 @@ impl NewTask<'_> {
     }
 
     fn template(&self) -> Arc<Template> {
-        let present = || Arc::clone(&self.desired.template);
-        self.again.map_or_else(present, |task| self.desired.successor_template(task))
+        match self.again {
+            Some(task) => self.desired.successor_template(task),
+            None => Arc::clone(&self.desired.template),
+        }
     }
 
+    /// The task as the scheduler needs it to choose a node in this plan. `group` is the one that creates it.
     fn waiting(
         &self,
         task: TaskId,

@@ -13,12 +13,14 @@ use super::stopping::stop;
 use crate::plan::builder::{PlanBuilder, decided_service};
 use crate::volumes::images::refusal;
 
-/// Returns true after a decision. The service's tasks are then planned in the next round.
+/// Deals with the first task whose image was refused: stops it, or gives the service the newer image again.
+/// Returns true after such a decision. The service's tasks are then planned in the next round.
 pub(super) fn keep(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) -> bool {
     let view = builder.view;
     let waiting = tasks.iter().filter(|it| it.wanted() && it.may_run() && !it.status.has_process());
     for task in waiting {
         let Some((volume, record)) = refusal(view, service, task) else { continue };
+        // The service has another image by now, so a task with the present spec may start.
         if task.spec().container().is_some_and(|it| it.image != service.spec.image()) {
             // Neither reason uses an attempt of the restart policy.
             let is_job = service.spec.mode.is_job();

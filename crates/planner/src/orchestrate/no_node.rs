@@ -14,7 +14,7 @@ use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, Reason, Task};
 
 use super::desired::DesiredService;
-use super::serve::{Slots, serve};
+use super::serve::complete_rollback;
 use super::stopping::stop;
 use super::update;
 use crate::facts::constraint::{self, unmet_constraints};
@@ -30,9 +30,8 @@ pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: 
         return false;
     }
     let Some(node) = task.node.and_then(|node| view.node(&node)) else { return false };
-    let is_by_update = service.is_updating()
-        || service.is_paused()
-        || node.meta.spec_version < service.meta.spec_version;
+    let service_changed_last = node.meta.spec_version < service.meta.spec_version;
+    let is_by_update = service.is_updating() || service.is_paused() || service_changed_last;
     is_by_update && desired.standing(Some(node)) == Eligibility::Unfit && suits(task.spec(), node)
 }
 
@@ -65,41 +64,35 @@ pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) 
 }
 
 /// Fails the update of a job without a node, and resumes the job when it has one. Returns true if
-/// the job must not be planned now, also after the rollback of such an update: that would stop the tasks of
-/// its earlier run.
+/// the job must not be planned now.
 pub(super) fn holds_job(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     tasks: &[Arc<Task>],
 ) -> bool {
+    let view = builder.view;
+    // Such an update was rolled back. Planning the job would stop the tasks of its earlier run.
     if is_withdrawn(desired, tasks) {
-        // Completes the rollback.
-        serve(builder, desired, Slots { stay: &[], fill: &[], apart: &[], exchange: true });
+        complete_rollback(builder, desired);
         stop_drained(builder, tasks);
         return true;
     }
-    let view = builder.view;
-    let is_paused = desired.is_paused();
-    let is_excluded = || {
-        tasks.iter().any(|task| is_displaced(view, desired, task))
-            || is_mistyped(view, desired, tasks)
-    };
-    if !is_paused && !is_excluded() {
-        return false;
-    }
-    if has_node(view, desired) {
-        // A suitable node has appeared since the update failed.
-        if is_paused {
+    // The update has failed. It begins again once a suitable node appears.
+    if desired.is_paused() {
+        if has_node(view, desired) {
             update::begin(builder, desired);
+        } else {
+            stop_drained(builder, tasks);
         }
-        return is_paused;
+        return true;
     }
-    if is_paused {
-        stop_drained(builder, tasks);
-    } else {
+    let update_excludes_nodes = tasks.iter().any(|task| is_displaced(view, desired, task))
+        || is_mistyped(view, desired, tasks);
+    if update_excludes_nodes && !has_node(view, desired) {
         fail(builder, desired);
+        return true;
     }
-    true
+    false
 }
 
 /// Stops the tasks of a held job on nodes that give up their tasks.
@@ -118,19 +111,28 @@ fn stop_drained(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) {
 fn is_withdrawn(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
     let service = desired.service;
     let (Some(job), Some(update)) = (service.job, service.update_status()) else { return false };
-    matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
-        && update.started_at.is_some_and(|at| job.last_execution < at)
-        && !service.waits_for_schedule()
-        && tasks.iter().all(|task| task.job_iteration != desired.iteration())
+    let is_rolled_back =
+        matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted);
+    let run_is_older = update.started_at.is_some_and(|at| job.last_execution < at);
+    is_rolled_back && run_is_older && !service.waits_for_schedule() && !has_begun(desired, tasks)
+}
+
+/// Whether the job's present run has a task.
+fn has_begun(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
+    tasks.iter().any(|task| task.job_iteration == desired.iteration())
 }
 
 /// True if an update has given the job constraints that no node satisfies, and its run has not begun.
 fn is_mistyped(view: &Snapshot, desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
     let service = desired.service;
     let spec = &desired.service.spec.task;
-    service.previous_spec().is_some_and(|it| it.task.placement != spec.placement)
-        && matches!(desired.state(), None | Some(UpdateState::Updating))
-        && tasks.iter().all(|task| task.job_iteration != desired.iteration())
+    let has_new_placement =
+        service.previous_spec().is_some_and(|previous| previous.task.placement != spec.placement);
+    // An update has no state until the planner begins it.
+    let is_update_open = matches!(desired.state(), None | Some(UpdateState::Updating));
+    has_new_placement
+        && is_update_open
+        && !has_begun(desired, tasks)
         && unmet_constraints(view, spec).is_some()
 }
 

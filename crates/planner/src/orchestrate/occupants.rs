@@ -60,8 +60,8 @@ impl Tenure {
         }
         // If the service got new constraints, an update replaces its tasks. This check is for
         // changes of a node.
-        let own = &task.spec().placement.constraints;
-        if !desired.constraints.met_by(node) && !constraint::met(own, node) {
+        let task_constraints = &task.spec().placement.constraints;
+        if !desired.constraints.met_by(node) && !constraint::met(task_constraints, node) {
             return Self::Leaves(Reason::NodeUnfit);
         }
         // A user has moved the service's host folders, and no update replaces the task.
@@ -149,15 +149,15 @@ impl<'t> Occupants<'t> {
         let is_live = |task: &Task| {
             !task.status.state.is_terminal() && Tenure::of(builder, desired, task) == Tenure::Stays
         };
-        // This comparison is only necessary if there are outdated tasks.
-        let is_tried = desired.is_mixed()
+        // `is_mixed` only saves the comparisons when no task is outdated.
+        let has_updated_task = desired.is_mixed()
             && slot.wanted().any(|task| !desired.is_dirty(builder, task) && is_live(task));
-        let fits = |task: &Task| {
+        let has_suitable_spec = |task: &Task| {
             if !desired.is_dirty(builder, task) {
                 return true;
             }
             // While the update waits, the old spec will do in a slot that it has not reached.
-            !is_tried && desired.keeps_spec(builder, task)
+            !has_updated_task && desired.keeps_spec(builder, task)
         };
         // Ignore tasks of earlier runs of a job.
         for task in slot.wanted().filter(|task| task.job_iteration == desired.iteration()) {
@@ -167,7 +167,7 @@ impl<'t> Occupants<'t> {
                 all.surplus.extend(all.current.replace(task));
             } else if task.status.state.is_terminal() || matches!(tenure, Tenure::Lost(_)) {
                 all.ended.push(task);
-            } else if tenure == Tenure::Stays && fits(task) {
+            } else if tenure == Tenure::Stays && has_suitable_spec(task) {
                 all.add_suitable(task);
             } else {
                 all.add_outgoing(Outgoing { task, tenure });
@@ -191,7 +191,7 @@ impl<'t> Occupants<'t> {
             self.dismiss_outgoing();
             self.outgoing = Some(Outgoing { task: older, tenure: Tenure::Stays });
             self.current = Some(task);
-        } else if has_completed(older) || runs(older) && !runs(task) {
+        } else if has_completed(older) || (runs(older) && !runs(task)) {
             // The older task has got further, as when its node has returned with it.
             self.surplus.push(task);
         } else {
@@ -200,7 +200,8 @@ impl<'t> Occupants<'t> {
         }
     }
 
-    /// Adds a task that must leave. It is newer than those that were added before.
+    /// Adds a task that must leave. It is newer than those that were added before. A slot has only one outgoing
+    /// task: a running one has priority, then the newest.
     fn add_outgoing(&mut self, newer: Outgoing<'t>) {
         if self.outgoing.is_some_and(|older| runs(older.task) && !runs(newer.task)) {
             self.surplus.push(newer.task);
@@ -210,6 +211,7 @@ impl<'t> Occupants<'t> {
         }
     }
 
+    /// Makes the outgoing task surplus, so that it stops without waiting for a successor.
     fn dismiss_outgoing(&mut self) {
         self.surplus.extend(self.outgoing.take().map(|outgoing| outgoing.task));
     }

@@ -22,42 +22,59 @@ pub(super) fn notice_delay(view: &Snapshot) -> Duration {
     period.saturating_mul(NOTICE_PERIODS)
 }
 
-/// Whether the end of the task uses an attempt unless an outage excuses it. A scheduled run has no
-/// excuse, because endless attempts would block all later runs.
+/// Whether the task's end uses an attempt unless an outage excuses it.
 pub(super) fn may_excuse(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let policy = &task.spec().restart;
     let state = task.status.state;
-    let is_restarted = matches!(state, TaskState::Failed | TaskState::Complete)
-        && policy.condition.follows(state == TaskState::Complete);
-    let is_limited = policy.max_attempts > 0 && !service.spec.is_scheduled();
-    task.wanted() && is_restarted && is_limited && servers(view, service).next().is_some()
+    let has_exited = matches!(state, TaskState::Failed | TaskState::Complete);
+    let is_restarted = has_exited && policy.condition.follows(state == TaskState::Complete);
+    if !task.wanted() || !is_restarted {
+        return false;
+    }
+    // The attempts have no limit, so they cannot run out.
+    if policy.max_attempts == 0 {
+        return false;
+    }
+    // Endless attempts of a scheduled run would block all later runs.
+    if service.spec.is_scheduled() {
+        return false;
+    }
+    servers(view, service).next().is_some()
 }
 
 /// Whether a dependency is away, or had just returned when `task` ended. `slot` has all tasks of its slot.
 pub(super) fn excuses(view: &Snapshot, service: &Service, task: &Task, slot: &[&Task]) -> bool {
-    let follows_outage = slot.iter().any(|it| {
-        let reason = it.desired_reason;
-        it.was_interrupted() || matches!(reason, Some(Reason::DependencyAway | Reason::NodeInvalid))
+    let slot_had_outage = slot.iter().any(|other| {
+        other.was_interrupted()
+            || matches!(other.desired_reason, Some(Reason::DependencyAway | Reason::NodeInvalid))
     });
-    let has_served = |server: &Task| {
-        let since = server.status.applied_at;
-        let has_returned = follows_outage || since > task.started_at();
-        let recovers = has_returned && task.status.applied_at < since.after(RECOVERY);
-        serves(view, server) && !recovers
+    let was_available = |server: &Task| {
+        let up_since = server.status.applied_at;
+        // A server that was up before the task started counts as returned only after an outage.
+        let has_returned = slot_had_outage || up_since > task.started_at();
+        let ended_during_recovery = task.status.applied_at < up_since.after(RECOVERY);
+        if has_returned && ended_during_recovery {
+            return false;
+        }
+        serves(view, server)
     };
-    let was_available = |dependency: &Service| {
-        view.tasks_of_service(&dependency.id).any(|server| has_served(server))
-    };
-    !servers(view, service).all(was_available)
+    for dependency in servers(view, service) {
+        if !view.tasks_of_service(&dependency.id).any(|server| was_available(server)) {
+            return true;
+        }
+    }
+    false
 }
 
 /// The dependencies that should keep running.
 fn servers<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item = &'v Service> {
-    let named = service.spec.depends_on.iter();
-    let named = named.filter(|dependency| dependency.condition != DependencyCondition::Completed);
-    let found =
-        named.filter_map(|dependency| view.service_by_name(&dependency.service).map(AsRef::as_ref));
-    found.filter(move |other: &&Service| keeps_running(view, other))
+    service
+        .spec
+        .depends_on
+        .iter()
+        .filter(|dependency| dependency.condition != DependencyCondition::Completed)
+        .filter_map(|dependency| view.service_by_name(&dependency.service).map(AsRef::as_ref))
+        .filter(move |other: &&Service| keeps_running(view, other))
 }
 
 /// False for a job, and for a service whose newest task has completed for good.
@@ -66,8 +83,7 @@ fn keeps_running(view: &Snapshot, service: &Service) -> bool {
         return false;
     }
     let newest = view.tasks_of_service(&service.id).max_by_key(|task| task.meta.spec_version);
-    newest.is_none_or(|task| {
-        task.status.state != TaskState::Complete
-            || task.spec().restart.condition == RestartCondition::Any
-    })
+    let Some(newest) = newest else { return true };
+    let restarts_after_success = newest.spec().restart.condition == RestartCondition::Any;
+    restarts_after_success || newest.status.state != TaskState::Complete
 }

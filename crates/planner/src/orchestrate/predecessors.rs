@@ -16,30 +16,36 @@ use crate::volumes::writers::storage_of_task;
 /// Interval at which such a task looks at the successors.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether a task of the `removed` service keeps serving. It stops at once if it has data of its own, or if
-/// the stack needs its port or its capacity.
+/// Whether a task of the `removed` service keeps serving, because its successor is still starting.
 pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> bool {
-    let stays = task.node.and_then(|id| view.node(&id)).is_some_and(|it| !it.gives_up_tasks());
-    if !stays || !task.wanted() || !serves(view, task) {
+    let Some(node) = task.node.and_then(|id| view.node(&id)) else { return false };
+    if node.gives_up_tasks() || !task.wanted() || !serves(view, task) {
         return false;
     }
-    let deployment = newest(view, task.template.service_annotations.stack());
-    let entries = deployment.into_iter().flat_map(|it| &it.services);
-    let services = Vec::from_iter(entries.filter_map(|it| view.service_by_name(&it.name)));
-    if !services.iter().any(|next| next.predecessors.contains(&removed) && is_starting(view, next))
-    {
+    let stack = task.template.service_annotations.stack();
+    let Some(deployment) = newest(view, stack) else { return false };
+    let services = Vec::from_iter(
+        deployment.services.iter().filter_map(|entry| view.service_by_name(&entry.name)),
+    );
+    let has_starting_successor = services
+        .iter()
+        .any(|service| service.predecessors.contains(&removed) && is_starting(view, service));
+    if !has_starting_successor {
         return false;
     }
+    // The stack needs the task's port, address or capacity.
     if services.iter().any(|waiting| is_in_the_way(view, task, waiting)) {
         return false;
     }
-    // Either the successor needs the task's data, or it would never see the writes.
+    // A task with data stops at once: either the successor needs that data, or it would never see the writes.
     storage_of_task(view, task).is_empty()
 }
 
+/// Whether the service should run, and its tasks are not all ready and proven yet.
 fn is_starting(view: &Snapshot, service: &Service) -> bool {
+    if service.removal.is_some() || service.is_stopped() {
+        return false;
+    }
     let slots = ServiceSlots::of(view, service);
-    service.removal.is_none()
-        && !service.is_stopped()
-        && (slots.ready() < slots.desired || slots.is_unplaced || slots.awaits_verdict())
+    slots.ready() < slots.desired || slots.is_unplaced || slots.awaits_verdict()
 }

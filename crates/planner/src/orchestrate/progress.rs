@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
@@ -40,9 +41,17 @@ pub(super) struct Progress {
     pub(super) paired: bool,
     /// The first new task of the update; `None` if there is none.
     pub(super) first: Option<First>,
-    /// Position in the order of replacement. Ready tasks are last, so that a database changes its
-    /// primary once.
-    pub(super) rank: (bool, bool, u64),
+    /// Position in the order of replacement.
+    pub(super) rank: Rank,
+}
+
+/// Orders the slots for replacement, lowest first. Ready tasks are last, so that a database changes its
+/// primary once.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    is_ready: bool,
+    is_healthy: bool,
+    number: u64,
 }
 
 /// When to replace the task of a slot.
@@ -92,11 +101,11 @@ pub(super) fn progress(
         watched,
         paired: occupants.current.is_some() && occupants.outgoing.is_some_and(|old| old.serves()),
         first,
-        rank: (
-            slot.wanted().any(|task| task.passes_readiness()),
-            slot.wanted().any(|task| task.status.is_healthy()),
-            slot.number,
-        ),
+        rank: Rank {
+            is_ready: slot.wanted().any(|task| task.passes_readiness()),
+            is_healthy: slot.wanted().any(|task| task.status.is_healthy()),
+            number: slot.number,
+        },
     }
 }
 
@@ -110,23 +119,24 @@ fn judge_first(
     let started_at = service.update_status()?.started_at.unwrap_or_default();
     // Another manager may have accepted the rollback, with a clock ahead of the leader's.
     let since = started_at.min(service.meta.updated_at);
-    let task = first(builder, desired, slot, since)?;
-    let missed = missed_deadline(builder, service, task);
+    let task = first_new_task(builder, desired, slot, since)?;
+    let missed_at = missed_deadline(builder, service, task);
     // A migration is judged by the result of its last attempt.
     if service.is_awaited
         && let Some(last) = slot.newest()
     {
-        return Some(run(builder, service, slot, last));
+        return Some(judge_migration(builder, service, slot, last));
     }
     let fails_probe = task.fails_probe();
     // If no old task was serving, a task that could not start yet is not a failure.
-    let is_too_late = missed.is_some() && (fails_probe || took_over(builder, desired, slot));
+    let is_too_late =
+        missed_at.is_some() && (fails_probe || has_serving_old_task(builder, desired, slot));
     Some(First {
         task: task.id,
-        arrived: arrived(task).or(missed),
+        arrived: arrived(task).or(missed_at),
         failed: is_too_late || task.verdict.is_failed(),
         is_good: desired.is_good(task),
-        waits: missed.is_some() && !fails_probe,
+        waits: missed_at.is_some() && !fails_probe,
     })
 }
 
@@ -184,7 +194,9 @@ fn delays_catch_up(
     if occupants.outgoing.is_some() {
         return false;
     }
-    if !slot.tasks.iter().any(|task| task.has_failed() && !desired.is_dirty(builder, task)) {
+    let has_present_spec = |task: &Task| !desired.is_dirty(builder, task);
+    let spec_has_failed = slot.tasks.iter().any(|task| task.has_failed() && has_present_spec(task));
+    if !spec_has_failed {
         return false;
     }
     let may_restart = |task: &Task| restart::allowed(task, &slot.tasks, builder.now, false);
@@ -199,11 +211,11 @@ fn delays_catch_up(
 /// The rank is not enough: the parallelism may give all slots a turn, and a task may become the primary after
 /// its successor was prepared.
 pub(super) fn defer_ready(slots: &mut [Progress], occupants: &[Occupants<'_>]) {
-    let has_earlier = slots.iter().zip(occupants).any(|(slot, all)| {
+    let replaces_unready_task = slots.iter().zip(occupants).any(|(slot, tasks)| {
         let is_replaced = slot.due != Due::No || slot.busy;
-        is_replaced && all.outgoing.is_some_and(|old| old.serves() && old.task.fails_readiness())
+        is_replaced && tasks.outgoing.is_some_and(|old| old.serves() && old.task.fails_readiness())
     });
-    if !has_earlier {
+    if !replaces_unready_task {
         return;
     }
     for (slot, tasks) in slots.iter_mut().zip(occupants) {
@@ -229,30 +241,45 @@ fn can_defer(occupants: &Occupants<'_>) -> bool {
 
 /// Progress of a task that must complete. It is repeated as often as its restart policy allows. It
 /// has arrived when it has succeeded, or when no attempt is left.
-fn run(builder: &PlanBuilder<'_>, service: &Service, slot: &Slot<'_>, last: &Task) -> First {
-    // The newest task may wait for its next run.
+fn judge_migration(
+    builder: &PlanBuilder<'_>,
+    service: &Service,
+    slot: &Slot<'_>,
+    last: &Task,
+) -> First {
+    let pending =
+        First { task: last.id, arrived: None, failed: false, is_good: false, waits: false };
+    // Earlier tasks count too, because the newest one may wait for its next run.
     let completed = slot.tasks.iter().find(|task| {
         task.status.state == TaskState::Complete && task.spec_version() == last.spec_version()
     });
-    let open = First { task: last.id, arrived: None, failed: false, is_good: false, waits: false };
     if let Some(completed) = completed {
-        return First { arrived: Some(completed.status.applied_at), ..open };
+        return First { arrived: Some(completed.status.applied_at), ..pending };
     }
+    // An outage of a dependency may yet excuse a failure, which then uses no attempt.
     let has_ended = last.was_interrupted()
-        || last.ended_by_itself() && !outage::may_excuse(builder.view, service, last);
+        || (last.ended_by_itself() && !outage::may_excuse(builder.view, service, last));
     if has_ended && !restart::allowed(last, &slot.tasks, builder.now, false) {
-        return First { arrived: Some(last.status.applied_at), failed: true, ..open };
+        return First { arrived: Some(last.status.applied_at), failed: true, ..pending };
     }
-    open
+    pending
 }
 
-/// A migration is not moved: it may have started, and on a node that is down it may still run.
+/// Whether the outgoing task of a migration must be left to run to its end.
 fn must_finish(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, old: Outgoing<'_>) -> bool {
-    let is_updated = old.tenure != Tenure::Away && desired.is_dirty(builder, old.task);
-    old.task.may_run() && old.task.desired > TaskState::Ready && !is_updated
+    let may_have_started = old.task.may_run() && old.task.desired > TaskState::Ready;
+    if !may_have_started {
+        return false;
+    }
+    // On a node that is down it may still run, and it cannot be stopped.
+    if old.tenure == Tenure::Away {
+        return true;
+    }
+    // A new spec replaces a migration, but a drain doesn't move it.
+    !desired.is_dirty(builder, old.task)
 }
 
-/// When to replace the slot's task, if the update may continue.
+/// When to replace the slot's task, if the update may continue. `dirty` is [`Progress::dirty`].
 fn due(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -292,58 +319,65 @@ fn may_replace(
     old: Outgoing<'_>,
     dirty: bool,
 ) -> bool {
-    let waits = desired.update_waits(builder);
-    let is_updated = !waits && desired.is_dirty(builder, old.task);
-    // The spec may have failed in this slot before the update.
-    let is_first_try = is_updated && dirty;
+    let update_waits = desired.update_waits(builder);
+    let gets_new_spec = !update_waits && desired.is_dirty(builder, old.task);
+    // An update's first try doesn't wait, even if the spec has failed in this slot before the update.
+    let is_first_try = gets_new_spec && dirty;
     if !is_first_try && !may_try_again(builder, desired, slot, old) {
         return false;
     }
     match old.tenure {
         // An update that waits leaves the tasks alone that have begun to start.
-        Tenure::Stays if waits && old.task.status.state > TaskState::New => false,
+        Tenure::Stays if update_waits && old.task.status.state > TaskState::New => false,
         // Its own replacement would leave the old primary without a sidecar just when that one stops.
-        Tenure::Stays => !(old.serves() && is_replaced_with_primary(builder.view, old.task)),
+        Tenure::Stays if old.serves() && is_replaced_with_primary(builder.view, old.task) => false,
+        Tenure::Stays => true,
         // The restart policy only limits tasks with the same spec, so it does not apply to an update.
-        Tenure::Away => is_updated || restart::allowed(old.task, &slot.tasks, builder.now, true),
+        Tenure::Away => gets_new_spec || restart::allowed(old.task, &slot.tasks, builder.now, true),
         Tenure::Leaves(_) | Tenure::Lost(_) => true,
     }
 }
 
+/// Whether the task's host is shutting down.
 fn host_stops(builder: &PlanBuilder<'_>, task: &Task) -> bool {
     let node = task.node.and_then(|node| builder.view.node(&node));
     node.is_some_and(|node| node.status.host_stops)
 }
 
-/// After a new task has failed while the old one serves, another one with the same spec may follow
-/// after the restart delay, as often as its restart policy allows.
+/// Whether `old` may get another successor, if the last one has failed. It may after the restart delay, as
+/// often as the restart policy allows.
 fn may_try_again(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     slot: &Slot<'_>,
     old: Outgoing<'_>,
 ) -> bool {
-    let keeps_spec = desired.keeps_spec(builder, old.task);
-    let failed = |task: &&Task| {
-        let has_successors_spec = desired.is_dirty(builder, task) == keeps_spec;
-        task.id != old.task.id && task.ended_by_itself() && has_successors_spec
+    let next_has_old_spec = desired.keeps_spec(builder, old.task);
+    // Only failures with the spec that the next successor would have count.
+    let is_failed_successor = |task: &&Task| {
+        let has_old_spec = desired.is_dirty(builder, task);
+        task.id != old.task.id && task.ended_by_itself() && has_old_spec == next_has_old_spec
     };
-    let Some(last) = slot.newest().filter(failed) else { return true };
-    let delay = if last.template.is_proxy() {
-        proxy_backoff(slot.tasks.iter().copied().filter(failed).count())
+    let Some(failed) = slot.newest().filter(is_failed_successor) else { return true };
+    let delay = if failed.template.is_proxy() {
+        proxy_backoff(slot.tasks.iter().copied().filter(is_failed_successor).count())
     } else {
-        last.spec().restart.delay
+        failed.spec().restart.delay
     };
-    let at = last.status.applied_at.after(delay);
-    if !is_over(at, delay, builder.now) {
-        builder.wake(desired.service.id, at);
+    let retry_at = failed.status.applied_at.after(delay);
+    if !is_over(retry_at, delay, builder.now) {
+        builder.wake(desired.service.id, retry_at);
         return false;
     }
+    // The old task serves on a drained node. With no attempt left, a replacement would only stop it.
     if old.outlasts_failures(builder) {
-        // With no attempt left, starting the replacement would only stop the old task.
         return restart::allowed(old.task, &slot.tasks, builder.now, true);
     }
-    old.has_to_leave() || restart::allowed(last, &slot.tasks, builder.now, false)
+    // The old task cannot wait, so it goes whether or not an attempt is left.
+    if old.has_to_leave() {
+        return true;
+    }
+    restart::allowed(failed, &slot.tasks, builder.now, false)
 }
 
 /// True while the slot's new task replaces one that served, and is not stable yet.
@@ -390,43 +424,55 @@ pub(super) fn is_busy(
 /// The last serving task of the slot before `new`, if it was stopped by the managers. If it ended
 /// by itself, `new` is a restart.
 fn last_served<'t>(builder: &PlanBuilder<'_>, slot: &Slot<'t>, new: &Task) -> Option<&'t Task> {
-    let earlier = slot.tasks.iter().copied().take_while(|task| task.id != new.id);
-    let served = earlier.filter(|task| task.has_run());
-    let is_there =
+    let older_tasks = slot.tasks.iter().copied().take_while(|task| task.id != new.id);
+    let served = older_tasks.filter(|task| task.has_run());
+    let still_runs =
         |task: &Task| task.may_run() && task.node.is_some_and(|node| !builder.is_down(node));
-    // Prefer the task that was stopped for `new`: a failed successor may have started later than it.
-    let has_yielded = |task: &Task| task.meta.decided_version > new.meta.spec_version;
-    let last = served.max_by_key(|task| (is_there(task), has_yielded(task), task.ran_at))?;
+    // The managers decided about the task after they had created `new`.
+    let was_stopped_for_new = |task: &Task| task.meta.decided_version > new.meta.spec_version;
+    // The start time comes last, because a failed successor may have started later than the task that served.
+    let last =
+        served.max_by_key(|task| (still_runs(task), was_stopped_for_new(task), task.ran_at))?;
     // A task can also fail while it is being stopped.
-    let was_stopped = last.status.state == TaskState::Shutdown || has_yielded(last);
+    let was_stopped = last.status.state == TaskState::Shutdown || was_stopped_for_new(last);
     (last.may_run() || was_stopped).then_some(last)
 }
 
 /// True if a dirty task of the slot serves or has completed.
-fn took_over(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, slot: &Slot<'_>) -> bool {
-    let serves =
-        |task: &Task| matches!(task.status.state, TaskState::Running | TaskState::Complete);
-    // The successor of a member waits for the node with the data. That wait does not fail the update.
-    let is_away = |task: &Task| {
-        let node = task.node.and_then(|node| builder.view.node(&node));
-        // After the node's return, the scheduler needs a round to place the successor.
-        let has_returned = report_due(builder.view, task, builder.now).is_some();
-        (has_returned || node.is_none_or(|it| it.status.state != NodeState::Ready))
-            && max_parallelism(builder.view, desired.service).is_some()
-    };
-    slot.tasks.iter().any(|task| serves(task) && !is_away(task) && desired.is_dirty(builder, task))
+fn has_serving_old_task(
+    builder: &PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    slot: &Slot<'_>,
+) -> bool {
+    slot.tasks.iter().any(|task| {
+        matches!(task.status.state, TaskState::Running | TaskState::Complete)
+            && !is_absent_member(builder, desired.service, task)
+            && desired.is_dirty(builder, task)
+    })
+}
+
+/// Whether the task is a member whose node is away. Its successor waits for the node with the data, and that
+/// wait does not fail the update.
+fn is_absent_member(builder: &PlanBuilder<'_>, service: &Service, task: &Task) -> bool {
+    let view = builder.view;
+    let node = task.node.and_then(|node| view.node(&node));
+    let is_away = node.is_none_or(|node| node.status.state != NodeState::Ready);
+    // After the node's return, the scheduler needs a round to place the successor.
+    let has_just_returned = report_due(view, task, builder.now).is_some();
+    let has_budget = || max_parallelism(view, service).is_some();
+    (is_away || has_just_returned) && has_budget()
 }
 
 /// The first task with the present spec that has replaced a dirty one since `since`.
-fn first<'t>(
+fn first_new_task<'t>(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     slot: &Slot<'t>,
     since: ClusterTime,
 ) -> Option<&'t Task> {
-    let old = slot.tasks.iter().rposition(|task| desired.is_dirty(builder, task))?;
-    let new = slot.tasks[old + 1..].iter().filter(|task| task.meta.created_at >= since);
-    not_cancelled(new.copied())
+    let last_dirty = slot.tasks.iter().rposition(|task| desired.is_dirty(builder, task))?;
+    let successors = slot.tasks[last_dirty + 1..].iter().copied();
+    not_cancelled(successors.filter(|task| task.meta.created_at >= since))
 }
 
 /// Ended tasks of a slot that are needed to compute the progress of a running update: the first new
@@ -436,22 +482,25 @@ pub(crate) fn retained_tasks(service: &Service, slot: &[&Task]) -> [Option<TaskI
         return [None; 3];
     }
     let served = slot.iter().filter(|task| task.has_run());
-    let served = served.max_by_key(|task| task.status.applied_at).map(|task| task.id);
-    let dirty = |task: &&Task| task.template.difference(service) != SpecDiff::Nothing;
-    let Some(old) = slot.iter().rposition(dirty) else { return [None, None, served] };
-    let first = not_cancelled(slot[old + 1..].iter().copied());
-    [Some(slot[old].id), first.map(|task| task.id), served]
+    let served_last = served.max_by_key(|task| task.status.applied_at).map(|task| task.id);
+    let is_dirty = |task: &&Task| task.template.difference(service) != SpecDiff::Nothing;
+    let Some(last_dirty) = slot.iter().rposition(is_dirty) else {
+        return [None, None, served_last];
+    };
+    let first_new = not_cancelled(slot[last_dirty + 1..].iter().copied());
+    [Some(slot[last_dirty].id), first_new.map(|task| task.id), served_last]
 }
 
-/// The first of these tasks that was not stopped before it had arrived.
-///
-/// Skips tasks that were stopped before they started. Their successors count instead.
+/// The first of these tasks, which are ordered by age, that was not stopped before it had [`arrived`].
 fn not_cancelled<'t>(tasks: impl Iterator<Item = &'t Task>) -> Option<&'t Task> {
     let mut tasks = tasks.peekable();
     while let Some(task) = tasks.next() {
-        let next = tasks.peek().map(|next| next.meta.created_at);
-        let in_time = |at: ClusterTime| next.is_none_or(|next| at <= next);
-        if task.wanted() || arrived(task).is_some_and(in_time) {
+        if task.wanted() {
+            return Some(task);
+        }
+        let Some(arrived_at) = arrived(task) else { continue };
+        // An arrival after the creation of the task's own successor is too late to count.
+        if tasks.peek().is_none_or(|successor| arrived_at <= successor.meta.created_at) {
             return Some(task);
         }
     }
@@ -466,26 +515,36 @@ fn arrived(task: &Task) -> Option<ClusterTime> {
     task.ended_by_itself().then_some(task.status.applied_at)
 }
 
-/// Whether sidecars have yet to start in a task that runs. Its slot does not serve before they do.
+/// Whether sidecars have yet to start in a task that runs. Its slot does not serve before they do. While they
+/// start, the service is planned again at intervals.
 fn awaits_sidecars(builder: &mut PlanBuilder<'_>, service: &Service, task: &Task) -> bool {
     let view = builder.view;
     let now = builder.now;
     if is_over(task.ran_at.after(SIDECAR_TIMEOUT), SIDECAR_TIMEOUT, now) {
         return false;
     }
-    let is_starting = |sidecar: &Service| {
-        if sidecar.spec.mode.is_job() {
+    for sidecar in sidecars_of(view, &service.spec) {
+        if !sidecar.spec.mode.is_job() && is_starting_in(view, sidecar, task) {
+            builder.wake(service.id, now.after(SIDECAR_POLL));
+            return true;
+        }
+    }
+    false
+}
+
+/// Whether the sidecar has tasks in the slot of `primary`, and none of them is healthy in `primary` yet.
+fn is_starting_in(view: &Snapshot, sidecar: &Service, primary: &Task) -> bool {
+    let mut has_task = false;
+    for task in view.tasks_in_slot(&sidecar.id, primary.slot) {
+        // The tasks of a global service have the same slot number on all nodes.
+        let is_elsewhere = task.template.global && task.node != primary.node;
+        if !task.wanted() || is_elsewhere {
+            continue;
+        }
+        if task.status.is_healthy() && task.primary == Some(primary.id) {
             return false;
         }
-        let is_beside = |other: &Task| !other.template.global || other.node == task.node;
-        let serves = |other: &Task| other.status.is_healthy() && other.primary == Some(task.id);
-        let tasks = view.tasks_in_slot(&sidecar.id, task.slot);
-        let tasks: Vec<_> = tasks.filter(|other| other.wanted() && is_beside(other)).collect();
-        !tasks.is_empty() && !tasks.iter().any(|other| serves(other))
-    };
-    let waits = sidecars_of(view, &service.spec).into_iter().any(is_starting);
-    if waits {
-        builder.wake(service.id, now.after(SIDECAR_POLL));
+        has_task = true;
     }
-    waits
+    has_task
 }

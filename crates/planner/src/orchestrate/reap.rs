@@ -24,25 +24,28 @@ use crate::plan::fencing::fenced_at;
 /// How long a node must be down before its tasks count as ended.
 const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// Deletes tasks of one service, starting with the oldest of each slot. Also removes them from
-/// `tasks`, so that later stages ignore them. The newest task of a slot stays in the list.
+/// Deletes tasks of one service, starting with the oldest of each slot, and ends those on nodes that have been
+/// down for too long. Removes the deleted ones from `tasks`, so that later stages ignore them.
 pub(crate) fn service(builder: &mut PlanBuilder<'_>, tasks: &mut Vec<Arc<Task>>) {
-    tasks.iter().for_each(|task| wake_to_orphan(builder, task));
+    tasks.iter().for_each(|task| orphan_when_due(builder, task));
     let mut dropped = BTreeSet::new();
     let service = tasks.first().and_then(|task| builder.view.service(&task.service()?).cloned());
     for slot in slots(tasks) {
-        let slot = slot.tasks.as_slice();
+        let slot_tasks = slot.tasks.as_slice();
         // Skip most slots quickly: a single task that should run cannot be deleted.
-        if let [only] = slot
+        if let [only] = slot_tasks
             && only.wanted()
         {
             continue;
         }
-        let retained = service.as_ref().map(|it| retained_by_update(it, slot)).unwrap_or_default();
-        dropped.extend(reap_slot(builder, slot, retained));
+        let needed_by_update = match &service {
+            Some(service) => retained_by_update(service, slot_tasks),
+            None => [None; 3],
+        };
+        dropped.extend(reap_slot(builder, slot_tasks, needed_by_update));
         // Keep the newest task in the list even when this plan removes it: its replacement refers
         // to it, so the slot waits for the next plan.
-        if let Some(newest) = slot.last() {
+        if let Some(newest) = slot.newest() {
             dropped.remove(&newest.id);
         }
     }
@@ -52,14 +55,15 @@ pub(crate) fn service(builder: &mut PlanBuilder<'_>, tasks: &mut Vec<Arc<Task>>)
 /// Deletes a task without a service, or with a removed one. An attachment is deleted as soon as it
 /// has ended, without history, because its container belongs to another program.
 pub(crate) fn loose(builder: &mut PlanBuilder<'_>, task: &Task) {
-    wake_to_orphan(builder, task);
-    let is_detached = task.service().is_none() && task.status.state.is_terminal();
-    if is_removable(task) || is_detached || task.status.state == TaskState::Orphaned {
+    orphan_when_due(builder, task);
+    let is_ended_attachment = task.service().is_none() && task.status.state.is_terminal();
+    if is_removable(task) || is_ended_attachment || task.status.state == TaskState::Orphaned {
         drop_task(builder, task, Reason::Removable);
     }
 }
 
-fn wake_to_orphan(builder: &mut PlanBuilder<'_>, task: &Task) {
+/// Calls [`orphan`], and requests a plan of the task's service for the time that it returns.
+fn orphan_when_due(builder: &mut PlanBuilder<'_>, task: &Task) {
     let wake = orphan(builder, task);
     if let (Some(at), Some(service)) = (wake, task.service()) {
         builder.wake(service, at);
@@ -100,36 +104,40 @@ fn is_removable(task: &Task) -> bool {
     task.desired == TaskState::Remove && is_over(task)
 }
 
+/// Deletes the slot's removable tasks and its surplus history, and returns their ids. Also ends stopped tasks
+/// that never got a node.
 fn reap_slot(
     builder: &mut PlanBuilder<'_>,
     slot: &[&Task],
-    by_update: [Option<TaskId>; 3],
+    needed_by_update: [Option<TaskId>; 3],
 ) -> Vec<TaskId> {
     let mut dropped = Vec::new();
-    let (removable, retained): (Vec<&Task>, Vec<&Task>) =
+    let (removable, others): (Vec<&Task>, Vec<&Task>) =
         slot.iter().partition(|task| is_removable(task));
     for task in removable {
         dropped.extend(drop_task(builder, task, Reason::Removable));
     }
-    let surplus = surplus(builder, &retained);
-    for task in surplus.into_iter().filter(|task| !by_update.contains(&Some(task.id))) {
-        dropped.extend(drop_task(builder, task, Reason::History));
+    for task in surplus(builder, &others) {
+        if !needed_by_update.contains(&Some(task.id)) {
+            dropped.extend(drop_task(builder, task, Reason::History));
+        }
     }
-    for task in retained.iter().filter(|task| !dropped.contains(&task.id)) {
+    for task in others.iter().filter(|task| !dropped.contains(&task.id)) {
         end_unassigned(builder, task);
     }
     dropped
 }
 
 /// Tasks beyond the history limit, oldest first. The newest one is kept, because it shows whether a
-/// job has completed. A completed task of a job keeps its desired state, and becomes history when the
-/// job runs again.
+/// job has completed.
 fn surplus<'t>(builder: &PlanBuilder<'_>, slot: &[&'t Task]) -> Vec<&'t Task> {
     let Some((newest, older)) = slot.split_last() else { return Vec::new() };
     let Some(limit) = history_limit(builder) else { return Vec::new() };
+    // A completed task of a job stays wanted, and becomes history when the job runs again.
     let is_history = |task: &Task| !task.wanted() || task.job_iteration < newest.job_iteration;
-    let over = |task: &&&Task| is_over(task) && is_history(task);
-    older.iter().filter(over).take(slot.len().saturating_sub(limit)).copied().collect()
+    let deletable = older.iter().copied().filter(|task| is_over(task) && is_history(task));
+    let excess = slot.len().saturating_sub(limit);
+    deletable.take(excess).collect()
 }
 
 /// Number of tasks to keep for each slot, including the running one; `None` keeps all.
@@ -138,6 +146,7 @@ fn history_limit(builder: &PlanBuilder<'_>) -> Option<usize> {
         Some(cluster) => cluster.spec.task_history_limit,
         None => defaults::TASK_HISTORY_LIMIT,
     };
+    // A negative limit means no limit.
     usize::try_from(limit).ok()
 }
 
@@ -151,6 +160,7 @@ fn end_unassigned(builder: &mut PlanBuilder<'_>, task: &Task) {
     }
 }
 
+/// Deletes a task that has no process. Returns its id if the plan does so, and `None` if that must wait.
 fn drop_task(builder: &mut PlanBuilder<'_>, task: &Task, reason: Reason) -> Option<TaskId> {
     // The next task of the slot must wait for an orphaned task that may still run.
     let fenced_at = fenced_at(builder, task).filter(|at| *at > builder.now);

@@ -47,8 +47,8 @@ pub(super) fn reconcile(
     if !surplus.is_empty() {
         return stop_surplus(builder, desired, occupants);
     }
-    let is_held = current.is_some() || outgoing.is_some();
-    replace_ended(builder, desired, slot, ended, is_held || turn == Turn::Never);
+    let may_restart = current.is_none() && outgoing.is_none() && turn != Turn::Never;
+    replace_ended(builder, desired, slot, ended, may_restart);
     match (*current, *outgoing) {
         (Some(new), Some(old)) => take_over(builder, desired, slot, new, old, turn),
         // The task is prepared, and waits for its restart delay or for the end of its predecessor.
@@ -108,6 +108,7 @@ fn take_over(
 ) {
     let now = builder.now;
     let service = desired.service.id;
+    // The old task of a move could stay, so its successor must prove itself even with the same spec.
     let is_good = if new.is_move {
         desired.is_good(new)
     } else {
@@ -119,6 +120,7 @@ fn take_over(
         return stop(builder, new, Reason::Paused, Vec::new());
     }
     let delay_ends = restart_delay::delay_ends(new, &slot.tasks, now);
+    // The successor is prepared, and waits for its restart delay.
     if new.desired == TaskState::Ready && delay_ends > now {
         return builder.wake(service, delay_ends);
     }
@@ -157,6 +159,7 @@ fn limit_wait(
         }
         return;
     }
+    // In an update, the old task serves for as long as its successor needs.
     if !old.has_to_leave() {
         return;
     }
@@ -211,8 +214,11 @@ fn order(
 
 /// Stops the old task, if the new one has not changed since.
 fn leave(builder: &mut PlanBuilder<'_>, new: &Task, old: Outgoing<'_>) {
-    let stays = if new.is_move { Reason::Uneven } else { Reason::Updated };
-    let reason = old.tenure.reason().unwrap_or(stays);
+    let reason = match old.tenure.reason() {
+        Some(node_reason) => node_reason,
+        None if new.is_move => Reason::Uneven,
+        None => Reason::Updated,
+    };
     let expect = old.expect(builder).into_iter().chain([unchanged_task(new)]).collect();
     stop(builder, old.task, reason, expect);
 }
@@ -222,7 +228,7 @@ fn unchanged_task(task: &Task) -> Expect {
     Expect { object: ObjectId::Task(task.id), what: Expected::Version(task.meta.version) }
 }
 
-/// Starts to replace a task by creating its successor.
+/// Starts to replace a task by creating its successor. If the restart policy allows none, only stops the task.
 fn exchange(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -230,51 +236,52 @@ fn exchange(
     old: Outgoing<'_>,
 ) {
     let reason = old.tenure.reason().unwrap_or(Reason::Updated);
-    let node = old.expect(builder);
-    let again = Some(old.task).filter(|task| desired.keeps_spec(builder, task));
-    let is_dirty = again.is_none() && desired.is_dirty(builder, old.task);
+    let node_unchanged = old.expect(builder);
+    let keeps_spec = desired.keeps_spec(builder, old.task);
+    let gets_new_spec = !keeps_spec && desired.is_dirty(builder, old.task);
     // The successor would have the same spec, and the restart policy forbids that.
-    if !is_dirty && !restart::allowed(old.task, &slot.tasks, builder.now, true) {
-        return stop(builder, old.task, reason, node.into_iter().collect());
+    if !gets_new_spec && !restart::allowed(old.task, &slot.tasks, builder.now, true) {
+        return stop(builder, old.task, reason, node_unchanged.into_iter().collect());
     }
     // If the task is only moved, the remaining part of its restart delay applies to the successor.
-    let start_after = if is_dirty {
+    let start_after = if gets_new_spec {
         ClusterTime::default()
     } else {
         restart_delay::delay_ends(old.task, &slot.tasks, builder.now)
     };
-    // An outgoing task that cannot wait stops after its first successor has failed.
-    let newest = slot.newest().filter(|task| task.id != old.task.id);
-    let is_urgent = old.has_to_leave() && !old.outlasts_failures(builder);
-    let has_waited_in_vain = is_urgent && newest.is_some_and(Task::ended_by_itself);
-    if old.is_idle() || has_waited_in_vain {
+    let again = keeps_spec.then_some(old.task);
+    let cannot_wait = old.has_to_leave() && !old.outlasts_failures(builder);
+    let successor_has_failed =
+        slot.newest().is_some_and(|task| task.id != old.task.id && task.ended_by_itself());
+    // The old task stops at once if it has no clients, or if it cannot wait for a second successor.
+    if old.is_idle() || (cannot_wait && successor_has_failed) {
         // The old task may have started to serve since.
-        let expect = [unchanged_task(old.task)].into_iter().chain(node).collect();
+        let expect = [unchanged_task(old.task)].into_iter().chain(node_unchanged).collect();
         let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
         return new_task.plan(builder, reason, start_after, expect, vec![end(old.task, reason)]);
     }
-    let expect = [decided_task(old.task)].into_iter().chain(node).collect();
+    let expect = [decided_task(old.task)].into_iter().chain(node_unchanged).collect();
     let new_task = NewTask { desired, slot, again, beside: Some(old.task), moves_to: None };
     new_task.plan(builder, reason, start_after, expect, Vec::new());
 }
 
-/// Stops ended and lost tasks. Replaces the newest of them, unless the slot `is_held` by another
-/// task.
+/// Stops ended and lost tasks. With `may_restart`, the newest of them is also replaced.
 fn replace_ended(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     slot: &Slot<'_>,
     ended: &[&Task],
-    is_held: bool,
+    may_restart: bool,
 ) {
     let Some((newest, older)) = ended.split_last() else { return };
     for task in older {
         shut_down(builder, desired, task, None);
     }
-    if is_held {
-        return shut_down(builder, desired, newest, None);
+    if may_restart {
+        restart_slot(builder, desired, slot, newest);
+    } else {
+        shut_down(builder, desired, newest, None);
     }
-    restart_slot(builder, desired, slot, newest);
 }
 
 /// Replaces the `newest` ended or lost task of a slot, as far as its restart policy allows.
@@ -284,10 +291,10 @@ fn restart_slot(
     slot: &Slot<'_>,
     newest: &Task,
 ) {
-    let cause = Tenure::of(builder, desired, newest).reason();
-    let lost = cause.is_some() || newest.was_interrupted();
+    let loss_reason = Tenure::of(builder, desired, newest).reason();
+    let is_lost = loss_reason.is_some() || newest.was_interrupted();
     let delay_ends = restart_delay::delay_ends(newest, &slot.tasks, builder.now);
-    if !lost && delay_ends > builder.now {
+    if !is_lost && delay_ends > builder.now {
         // The task ended before its start time. Without this wait, a task that can never be
         // prepared would be replaced without any delay.
         builder.wake(desired.service.id, delay_ends);
@@ -296,8 +303,8 @@ fn restart_slot(
     // If a task is lost because of its node, its replacement does not get a new restart delay, only
     // the remaining part of the old one.
     let delay = newest.spec().restart.delay;
-    let start_after = if lost { delay_ends } else { builder.now.after(delay) };
-    let again = Some(newest).filter(|task| desired.keeps_spec(builder, task));
+    let start_after = if is_lost { delay_ends } else { builder.now.after(delay) };
+    let again = desired.keeps_spec(builder, newest).then_some(newest);
     let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
 
     let view = builder.view;
@@ -311,8 +318,8 @@ fn restart_slot(
     }
     // A migration may have done half of its work. Only a policy that allows a retry repeats it.
     let is_half_done = newest.was_interrupted() && service.is_awaited;
-    if restart::is_unconditional(newest, cause)
-        || restart::allowed(newest, &slot.tasks, builder.now, lost && !is_half_done)
+    if restart::is_unconditional(newest, loss_reason)
+        || restart::allowed(newest, &slot.tasks, builder.now, is_lost && !is_half_done)
     {
         return shut_down(builder, desired, newest, Some((new_task, start_after)));
     }
@@ -325,32 +332,35 @@ fn restart_slot(
     shut_down(builder, desired, newest, None);
 }
 
-/// Stops a task, and creates its replacement in the same group.
+/// Stops an ended or lost task. A `replacement`, with its earliest start, is created in the same group.
 fn shut_down(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     task: &Task,
     replacement: Option<(NewTask<'_>, ClusterTime)>,
 ) {
-    let lost = Tenure::of(builder, desired, task).reason();
-    let cause = lost.unwrap_or(Reason::TaskEnded);
-    let node = if lost.is_some() { task.node.map(|node| builder.unchanged(node)) } else { None };
+    // If the task is lost because of its node, the decision holds only while that node is unchanged.
+    let (reason, node_unchanged) = match Tenure::of(builder, desired, task).reason() {
+        Some(reason) => (reason, task.node.map(|node| builder.unchanged(node))),
+        None => (Reason::TaskEnded, None),
+    };
+    let changes = vec![end(task, reason)];
     let Some((new_task, start_after)) = replacement else {
-        let expect = node.into_iter().collect();
-        builder.decide_on(task, Reason::NotReplaced, expect, vec![end(task, cause)]);
+        let expect = node_unchanged.into_iter().collect();
+        builder.decide_on(task, Reason::NotReplaced, expect, changes);
         return;
     };
-    let expect = [decided_task(task)].into_iter().chain(node).collect();
-    new_task.plan(builder, cause, start_after, expect, vec![end(task, cause)]);
+    let expect = [decided_task(task)].into_iter().chain(node_unchanged).collect();
+    new_task.plan(builder, reason, start_after, expect, changes);
 }
 
-fn end(task: &Task, cause: Reason) -> Change {
-    let task = task.id;
-    let desired = TaskState::Shutdown;
-    Change::SetDesired { task, desired, reason: cause }
+/// The order to stop the task.
+fn end(task: &Task, reason: Reason) -> Change {
+    Change::SetDesired { task: task.id, desired: TaskState::Shutdown, reason }
 }
 
-/// Starts the task if its start time has come. Otherwise requests another plan at that time.
+/// Starts the task if its start time has come. Otherwise requests another plan at that time. The task waits
+/// for the end of the slot's older tasks, except for `beside`, which keeps running.
 fn start(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -358,21 +368,21 @@ fn start(
     task: &Task,
     beside: Option<&Task>,
 ) {
-    let beside = beside.map(|task| task.id);
-    let before = slot.tasks.iter().copied().take_while(|other| other.id != task.id);
-    let before: Vec<&Task> = before.filter(|other| Some(other.id) != beside).collect();
+    let is_beside = |other: &Task| beside.is_some_and(|beside| beside.id == other.id);
+    let older_tasks = slot.tasks.iter().copied().take_while(|other| other.id != task.id);
+    let predecessors: Vec<&Task> = older_tasks.filter(|other| !is_beside(other)).collect();
     let delay_ends = restart_delay::delay_ends(task, &slot.tasks, builder.now);
-    let start_time = restart_delay::start_time(builder, before.iter().copied(), delay_ends);
+    let start_time = restart_delay::start_time(builder, predecessors.iter().copied(), delay_ends);
     if start_time > builder.now {
         builder.wake(desired.service.id, start_time);
         return;
     }
     // A predecessor that does not stop may still use the ports and resources of the node.
-    let shares = before.iter().any(|other| other.may_run() && other.node == task.node);
-    if shares && task.node.is_some() && !schedule::has_capacity(builder, task) {
+    let shares_node = predecessors.iter().any(|other| other.may_run() && other.node == task.node);
+    if shares_node && task.node.is_some() && !schedule::has_capacity(builder, task) {
         return;
     }
-    let mut expect = restart_delay::not_waited_for(builder, &before);
+    let mut expect = restart_delay::not_waited_for(builder, &predecessors);
     // A deploy may change a migration while none of its tasks has the order to start.
     if desired.service.is_awaited {
         expect.extend(decided_service(desired.service));

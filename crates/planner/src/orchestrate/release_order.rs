@@ -39,17 +39,20 @@ pub(super) fn restarting_dependency(view: &Snapshot, service: &Service) -> Optio
     if links.is_empty() || !has_tasks_to_start(view, service) {
         return None;
     }
-    let (other, condition) = links.into_iter().find(|(other, condition)| {
+    for (other, condition) in links {
         let is_ready = if is_primary(other) && !service.spec.mode.is_job() {
             has_updated_slot(view, other)
         } else {
-            is_back(view, other, *condition)
+            is_back(view, other, condition)
         };
-        !is_ready && !would_deadlock(view, service, other)
-    })?;
-    let name = other.spec.annotations.name.clone();
-    let fault = TaskFault::AwaitsDependency { service: name.clone(), condition };
-    Some(UnmetDependency { service: name, fault, is_of_release: true })
+        if is_ready || would_deadlock(view, service, other) {
+            continue;
+        }
+        let name = other.spec.annotations.name.clone();
+        let fault = TaskFault::AwaitsDependency { service: name.clone(), condition };
+        return Some(UnmetDependency { service: name, fault, is_of_release: true });
+    }
+    None
 }
 
 /// Whether the primary's old tasks can do without a sidecar that an unfinished deployment starts: it is a job,
@@ -64,21 +67,26 @@ fn is_only_for_new_tasks(view: &Snapshot, sidecar: &Service) -> bool {
     if entry.is_one_shot(Some(sidecar)) {
         return true;
     }
-    let was_sidecar = |other: &DeployedService| {
+    let had_same_primary = |other: &DeployedService| {
         other.before.as_ref().is_some_and(|spec| spec.task.primary() == sidecar.spec.task.primary())
     };
+    // The sidecar is not new, so the primary's old tasks may rely on it.
+    if had_same_primary(entry) {
+        return false;
+    }
+    // It may take the place of a sidecar that the deployment removes.
     let mut removed = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
-    !was_sidecar(entry) && !removed.any(was_sidecar)
+    !removed.any(had_same_primary)
 }
 
 /// Whether a slot of a primary has only a task of its current spec to join. A sidecar cannot wait for more:
 /// that task may need it to become healthy, and the update needs that to go on.
 fn has_updated_slot(view: &Snapshot, primary: &Service) -> bool {
     let slots = ServiceSlots::of(view, primary);
+    let can_be_joined = |task: &Task| slots.is_current(task) && task_chain(view, task).all(is_live);
     slots.all.iter().any(|slot| {
-        let mut live = slot.tasks.iter().filter(|it| is_live(it)).peekable();
-        live.peek().is_some()
-            && live.all(|task| slots.is_current(task) && task_chain(view, task).all(is_live))
+        let live_tasks = || slot.tasks.iter().copied().filter(|task| is_live(task));
+        live_tasks().next().is_some() && live_tasks().all(can_be_joined)
     })
 }
 
@@ -104,72 +112,92 @@ fn restarts_with(view: &Snapshot, service: &Service, other: &Service) -> bool {
     if other.is_updating() {
         return true;
     }
+    // Its update has completed.
     if other.update_state().is_some() {
         return false;
     }
-    // Its update has yet to begin.
+    // Its update has yet to begin, and will if it has outdated tasks.
     let slots = ServiceSlots::of(view, other);
     slots.all.iter().any(|slot| !slots.outdated(slot).is_empty())
 }
 
-/// A release doesn't continue past a failed dependency. A rollback does, so that it restores all it can.
-/// The first deployment restarts nothing.
+/// Whether the deployment restarts the service, and its dependents must still wait for that.
 fn is_rolled_out_by(deployment: &Deployment, service: &Service) -> bool {
     let Some((entry, status)) = deployment.service(&service.spec.annotations.name) else {
         return false;
     };
+    // The first deployment restarts nothing.
+    if deployment.is_first && entry.action == DeployAction::Create {
+        return false;
+    }
     let is_release = deployment.status.state == DeploymentState::Running && !deployment.is_rollback;
-    let is_open = match status.state {
+    let is_unsettled = match status.state {
         RolloutState::InProgress | RolloutState::RollingBack => true,
+        // A release doesn't continue past a failed dependency. A rollback does, to restore all it can.
         RolloutState::Failed => is_release,
         _ => false,
     };
-    let is_first_start = deployment.is_first && entry.action == DeployAction::Create;
-    is_open && !is_first_start && (service.is_updating() || !was_only_awaited(entry, service))
+    if !is_unsettled {
+        return false;
+    }
+    service.is_updating() || !was_only_awaited(entry, service)
 }
 
-/// Whether a slot has yet to get its first task of the current spec. A schedule starts its runs by itself.
+/// Whether a slot has yet to get its first task of the current spec onto a node.
 fn has_tasks_to_start(view: &Snapshot, service: &Service) -> bool {
+    // A schedule starts its runs by itself.
+    if service.waits_for_schedule() {
+        return false;
+    }
     let slots = ServiceSlots::of(view, service);
-    let has_task = |slot: &&Slot<'_>| {
-        let mut tasks = slot.tasks.iter().rev().take_while(|it| slots.is_current(it));
-        tasks.any(|it| it.status.state >= TaskState::Assigned)
+    let has_placed_task = |slot: &&Slot<'_>| {
+        // An earlier release may have had the same spec, so only the tasks since the last change count.
+        let mut since_change = slot.tasks.iter().rev().take_while(|task| slots.is_current(task));
+        since_change.any(|task| task.status.state >= TaskState::Assigned)
     };
-    !service.waits_for_schedule()
-        && (slots.all.iter().filter(has_task).count() as u64) < slots.desired
+    let placed = slots.all.iter().filter(has_placed_task).count() as u64;
+    placed < slots.desired
 }
 
-/// Whether each slot meets the condition with the current spec. One task of a job is enough, because its
-/// tasks may run one after another.
+/// Whether each slot meets the condition with the current spec.
 fn is_back(view: &Snapshot, service: &Service, condition: DependencyCondition) -> bool {
     let slots = ServiceSlots::of(view, service);
-    let meets = |task: &Task| match condition {
-        _ if task.status.state == TaskState::Complete => slots.rule.may_complete,
-        DependencyCondition::Started => task.wanted() && task.status.has_process(),
-        _ => task.wanted() && task.status.is_healthy(),
+    let meets_condition = |task: &Task| {
+        if task.status.state == TaskState::Complete {
+            return slots.rule.may_complete;
+        }
+        match condition {
+            DependencyCondition::Started => task.wanted() && task.status.has_process(),
+            _ => task.wanted() && task.status.is_healthy(),
+        }
     };
+    // One task of a job is enough, because its tasks may run one after another.
     if service.spec.mode.is_job() {
-        return service.waits_for_schedule() || slots.desired == 0 || slots.any_fresh(meets);
+        let has_nothing_to_run = service.waits_for_schedule() || slots.desired == 0;
+        return has_nothing_to_run || slots.any_fresh(meets_condition);
     }
-    let back = slots
-        .all
-        .iter()
-        .filter(|slot| slots.outdated(slot).is_empty() && slots.fresh(slot).into_iter().any(meets));
-    back.count() as u64 >= slots.desired && !has_yet_to_follow(view, service)
+    let mut slots_back = 0_u64;
+    for slot in &slots.all {
+        if slots.outdated(slot).is_empty() && slots.fresh(slot).into_iter().any(meets_condition) {
+            slots_back += 1;
+        }
+    }
+    slots_back >= slots.desired && !has_yet_to_follow(view, service)
 }
 
-/// Whether `other` in turn waits for the service: by `depends_on`, or for something that an old task holds.
-/// That task can also belong to a service that waits for this one.
+/// Whether `other` in turn waits for the service.
 fn would_deadlock(view: &Snapshot, service: &Service, other: &Service) -> bool {
-    let blocks = |holder: &Service| {
+    // The two services depend on each other.
+    if links(view, other).iter().any(|(required, _)| required.id == service.id) {
+        return true;
+    }
+    // `other` needs something that an old task holds: one of the service, or of a service that waits for it.
+    let blocks_other = |holder: &Service| {
         let slots = ServiceSlots::of(view, holder);
-        let mut old = slots.all.iter().flat_map(|slot| slots.outdated(slot));
-        old.any(|task| is_in_the_way(view, task, other))
+        let mut old_tasks = slots.all.iter().flat_map(|slot| slots.outdated(slot));
+        old_tasks.any(|task| is_in_the_way(view, task, other))
     };
-    let mut followers = view.followers(&service.spec.annotations.name);
-    links(view, other).iter().any(|(it, _)| it.id == service.id)
-        || blocks(service)
-        || followers.any(blocks)
+    blocks_other(service) || view.followers(&service.spec.annotations.name).any(blocks_other)
 }
 
 /// Whether a task of `waiting` finds no node or address, possibly because of what `old` holds: a port of its
@@ -196,7 +224,8 @@ fn competes(old: &Task, new: &Task) -> bool {
         return false;
     }
     let reserves = |task: &Task| task.spec().resources.reservations != Reservations::default();
-    holds_port(old, new) || reserves(old) && reserves(new)
+    let both_reserve = reserves(old) && reserves(new);
+    both_reserve || holds_port(old, new)
 }
 
 /// Whether `old` holds a port of its host that `new` publishes.

@@ -26,7 +26,7 @@ use crate::volumes::members::{current_slots, record_slots};
 /// the plan and delay other services.
 const MAX_ENDED: usize = 1_000;
 
-/// Plans one replicated service.
+/// Plans one replicated service: serves the slots that stay, fills the missing ones, and removes the others.
 pub(super) fn service(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -34,52 +34,86 @@ pub(super) fn service(
     tasks: &[Arc<Task>],
 ) {
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
-    let now = builder.now;
-    let (held, dead): (Vec<_>, Vec<_>) =
-        slots(tasks).into_iter().partition(|slot| slot.is_held(now));
-    let mut paired = sidecars::primary_slots(builder.view, desired.service);
-    let (held, unpaired) = scale_down::keep_paired(held, &paired, replicas);
-    let has_slot_volumes =
-        sidecars::family(builder.view, desired.service).iter().any(|it| it.spec.has_slot_volumes());
-    let (stay, mut go) = if has_slot_volumes {
-        scale_down::choose_members(builder.view, desired.service, held, replicas)
-    } else {
-        scale_down::choose(held, replicas)
-    };
-    if has_slot_volumes && paired.is_empty() {
-        paired = returning_members(builder, desired, &stay, &dead, replicas);
-    }
-    go.extend(unpaired);
-    let mut dead: BTreeMap<u64, Slot<'_>> =
-        dead.into_iter().map(|slot| (slot.number, slot)).collect();
-    let fill = paired_numbers(&stay, &paired, replicas - stay.len());
-    let fill: Vec<_> =
-        fill.into_iter().map(|number| dead.remove(&number).unwrap_or(Slot::new(number))).collect();
+    let family = sidecars::family(builder.view, desired.service);
+    let has_slot_volumes = family.iter().any(|service| service.spec.has_slot_volumes());
+    let Scaling { stay, fill, surplus, unused, fills_lowest_numbers } =
+        Scaling::of(builder, desired, tasks, replicas, has_slot_volumes);
 
-    let slots = Slots { stay: &stay, fill: &fill, apart: &[], exchange: go.is_empty() };
+    let slots = Slots { stay: &stay, fill: &fill, apart: &[], exchange: surplus.is_empty() };
     match serve(builder, desired, slots) {
         Served::Advanced => return,
         // The plan is full, and only new slots are left. The next plan continues with them.
-        Served::Part(made) if dead.is_empty() && paired.is_empty() && !desired.is_mixed() => {
-            let rest = ScaleUpCursor::rest(desired.service, replicas, &stay, &fill, made);
-            if let Some(rest) = rest {
-                builder.fill_on(desired.service.id, rest);
+        Served::Part(made) if unused.is_empty() && fills_lowest_numbers && !desired.is_mixed() => {
+            let cursor = ScaleUpCursor::rest(desired.service, replicas, &stay, &fill, made);
+            if let Some(cursor) = cursor {
+                builder.fill_on(desired.service.id, cursor);
             }
         }
         Served::Part(_) | Served::Slots => {}
     }
+    // A slot with volumes of its own goes only after their retirement is committed.
     if has_slot_volumes && replicas > 0 {
         let kept = Vec::from_iter(stay.iter().map(|slot| slot.number));
-        let removed = Vec::from_iter(go.iter().chain(dead.values()).map(|slot| slot.number));
+        let removed = Vec::from_iter(surplus.iter().chain(unused.values()).map(|slot| slot.number));
         if !record_slots(builder, desired.service, &kept, &removed) {
             return;
         }
     }
-    for slot in go {
+    for slot in surplus {
         give_up(builder, desired, &slot, Reason::ScaledDown);
     }
-    for slot in dead.into_values() {
+    for slot in unused.into_values() {
         give_up(builder, desired, &slot, Reason::SlotUnused);
+    }
+}
+
+/// The slots of a replicated service, by what its number of replicas means for them.
+struct Scaling<'t> {
+    /// Slots in use that are still needed.
+    stay: Vec<Slot<'t>>,
+    /// Slots that need a task.
+    fill: Vec<Slot<'t>>,
+    /// Slots in use that a scale-down removes.
+    surplus: Vec<Slot<'t>>,
+    /// Slots that have only history and get no task, by number.
+    unused: BTreeMap<u64, Slot<'t>>,
+    /// False if `fill` prefers other numbers: those of a sidecar's primary, or of stopped members.
+    fills_lowest_numbers: bool,
+}
+
+impl<'t> Scaling<'t> {
+    /// Sorts the slots of `tasks`, and adds new ones until there are `replicas`.
+    fn of(
+        builder: &PlanBuilder<'_>,
+        desired: &DesiredService<'_>,
+        tasks: &'t [Arc<Task>],
+        replicas: usize,
+        has_slot_volumes: bool,
+    ) -> Self {
+        let (in_use, vacant): (Vec<_>, Vec<_>) =
+            slots(tasks).into_iter().partition(|slot| slot.is_held(builder.now));
+        let primary_numbers = sidecars::primary_slots(builder.view, desired.service);
+        let (candidates, unpaired) = scale_down::keep_paired(in_use, &primary_numbers, replicas);
+        let (stay, mut surplus) = if has_slot_volumes {
+            scale_down::choose_members(builder.view, desired.service, candidates, replicas)
+        } else {
+            scale_down::choose(candidates, replicas)
+        };
+        surplus.extend(unpaired);
+
+        // A sidecar follows the numbers of its primary, even if it has volumes.
+        let preferred = if has_slot_volumes && primary_numbers.is_empty() {
+            returning_members(builder, desired, &stay, &vacant, replicas)
+        } else {
+            primary_numbers
+        };
+        let mut unused: BTreeMap<u64, Slot<'t>> =
+            vacant.into_iter().map(|slot| (slot.number, slot)).collect();
+        let mut fill = Vec::new();
+        for number in new_numbers(&stay, &preferred, replicas - stay.len()) {
+            fill.push(unused.remove(&number).unwrap_or(Slot::new(number)));
+        }
+        Self { stay, fill, surplus, unused, fills_lowest_numbers: preferred.is_empty() }
     }
 }
 
@@ -89,49 +123,51 @@ fn returning_members(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     stay: &[Slot<'_>],
-    dead: &[Slot<'_>],
+    vacant: &[Slot<'_>],
     replicas: usize,
 ) -> BTreeSet<u64> {
-    let is_kept =
-        |slot: &&Slot<'_>| slot.newest().is_some_and(|task| task.desired < TaskState::Remove);
-    let mut numbers: BTreeSet<u64> = dead.iter().filter(is_kept).map(|slot| slot.number).collect();
+    let mut numbers = BTreeSet::new();
+    for slot in vacant {
+        // A scale-down marks a member's tasks for removal; a stop doesn't.
+        if slot.newest().is_some_and(|task| task.desired < TaskState::Remove) {
+            numbers.insert(slot.number);
+        }
+    }
+    if stay.len() >= replicas {
+        return numbers;
+    }
     // A member whose tasks are gone is still known by its volumes.
-    if stay.len() < replicas {
-        let mut current = current_slots(builder.view, desired.service);
-        current.retain(|number| {
-            !numbers.contains(number) && stay.iter().all(|slot| slot.number != *number)
-        });
-        current.truncate(replicas.saturating_sub(stay.len() + numbers.len()));
-        numbers.extend(current);
+    for number in current_slots(builder.view, desired.service) {
+        let needs_more = stay.len() + numbers.len() < replicas;
+        if needs_more && stay.iter().all(|slot| slot.number != number) {
+            numbers.insert(number);
+        }
     }
     numbers
 }
 
-/// Numbers for `count` new slots: the free ones of `paired` first, then the lowest of the others.
-fn paired_numbers(slots: &[Slot<'_>], paired: &BTreeSet<u64>, count: usize) -> Vec<u64> {
-    if paired.is_empty() {
-        return free_numbers(slots, count);
+/// Numbers for `count` slots in addition to `slots`: the free ones of `preferred` first, then the lowest of
+/// the others.
+fn new_numbers(slots: &[Slot<'_>], preferred: &BTreeSet<u64>, count: usize) -> Vec<u64> {
+    let lowest = free_numbers(slots, count);
+    if preferred.is_empty() {
+        return lowest;
     }
     let taken: BTreeSet<u64> = slots.iter().map(|slot| slot.number).collect();
-    let others = free_numbers(slots, count).into_iter().filter(|it| !paired.contains(it));
-    paired.difference(&taken).copied().chain(others).take(count.min(MAX_CHANGES)).collect()
+    let others = lowest.into_iter().filter(|number| !preferred.contains(number));
+    preferred.difference(&taken).copied().chain(others).take(count.min(MAX_CHANGES)).collect()
 }
 
-/// The lowest free slot numbers, but not more than a plan can fill.
+/// The lowest `count` numbers that none of the `slots` has, but not more than a plan can fill.
 pub(super) fn free_numbers(slots: &[Slot<'_>], count: usize) -> Vec<u64> {
     let mut taken: Vec<u64> = slots.iter().map(|slot| slot.number).collect();
     taken.sort_unstable();
-    let mut taken = taken.into_iter().peekable();
-    let free = (1..).filter(|number| {
-        while taken.next_if(|next| next < number).is_some() {}
-        taken.next_if_eq(number).is_none()
-    });
+    let free = (1_u64..).filter(|number| taken.binary_search(number).is_err());
     free.take(count.min(MAX_CHANGES)).collect()
 }
 
 /// Removes a slot in one group. If only some of its tasks were removed and the slot stayed after
-/// all, the progress of an update could not be computed. If the history is long, the oldest tasks
-/// are removed first, one by one. Their removal marks the service, so the next round continues.
+/// all, the progress of an update could not be computed.
 fn give_up(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -141,18 +177,21 @@ fn give_up(
     if slot.tasks.iter().any(|task| builder.touched(task.id)) {
         return;
     }
-    let left: Vec<&Task> =
+    let tasks: Vec<&Task> =
         slot.tasks.iter().copied().filter(|task| task.desired < TaskState::Remove).collect();
-    let Some(newest) = left.last() else { return };
-    let ended = left.iter().copied().filter(|task| is_over(task) && !task.wanted());
-    let surplus = ended.clone().count().saturating_sub(MAX_ENDED);
-    if surplus > 0 {
-        for task in ended.take(surplus.min(MAX_ENDED)) {
+    let Some(newest) = tasks.last() else { return };
+    let history = tasks.iter().copied().filter(|task| is_over(task) && !task.wanted());
+    let excess = history.clone().count().saturating_sub(MAX_ENDED);
+    // The history is too long for one group, so the oldest tasks go first, one by one. Their removal marks
+    // the service, and the next round continues.
+    if excess > 0 {
+        for task in history.take(excess.min(MAX_ENDED)) {
             remove(builder, task, reason, decided_service(desired.service).into());
         }
         return;
     }
-    let expect = left.iter().map(|task| decided_task(task)).chain(decided_service(desired.service));
-    let changes = left.iter().flat_map(|task| removal(task, reason)).collect();
-    builder.decide(reason, ObjectId::Task(newest.id), expect.collect(), changes);
+    let mut expect: Vec<_> = tasks.iter().map(|task| decided_task(task)).collect();
+    expect.extend(decided_service(desired.service));
+    let changes = tasks.iter().flat_map(|task| removal(task, reason)).collect();
+    builder.decide(reason, ObjectId::Task(newest.id), expect, changes);
 }

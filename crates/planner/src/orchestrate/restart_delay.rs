@@ -32,24 +32,28 @@ pub(super) fn delay_ends(task: &Task, slot: &[&Task], now: ClusterTime) -> Clust
     }
 }
 
-/// When a task may start even if its predecessors have not ended. This is never before
-/// `start_after`. A predecessor that should still run counts as stopped now.
+/// When a task may start even if its predecessors have not ended. This is never before `start_after`.
 pub(super) fn start_time<'t>(
     builder: &PlanBuilder<'_>,
     predecessors: impl IntoIterator<Item = &'t Task>,
     start_after: ClusterTime,
 ) -> ClusterTime {
-    let stop_requested_at =
-        |task: &Task| if task.wanted() { builder.now } else { task.meta.updated_at };
-    let is_reachable = |task: &Task| task.node.is_some_and(|node| !builder.is_down(node));
-    let given_up_at = |task: &Task| {
-        (task.may_run() && is_reachable(task))
-            .then(|| stop_requested_at(task).after(stop_timeout(builder.view, task)))
-    };
-    predecessors
-        .into_iter()
-        .filter_map(|task| fenced_at(builder, task).or_else(|| given_up_at(task)))
-        .fold(start_after, ClusterTime::max)
+    let waits = predecessors.into_iter().filter_map(|task| awaited_until(builder, task));
+    waits.fold(start_after, ClusterTime::max)
+}
+
+/// Until when a successor waits for this predecessor; `None` if it doesn't wait.
+fn awaited_until(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
+    if let Some(at) = fenced_at(builder, task) {
+        return Some(at);
+    }
+    // The task has no process, or its node cannot report the end.
+    if !task.may_run() || builder.is_down(task.node?) {
+        return None;
+    }
+    // A predecessor that should still run counts as stopped now.
+    let stop_requested_at = if task.wanted() { builder.now } else { task.meta.updated_at };
+    Some(stop_requested_at.after(stop_timeout(builder.view, task)))
 }
 
 /// Expects that the nodes of skipped predecessors are still down or removed.

@@ -20,7 +20,8 @@ pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<TaskFa
     is_stuck.then(|| guard.refusal(volume.name(), &record.image))
 }
 
-/// `None` if the task must wait for a user. Its status then names the command.
+/// The changes that return the service to the image in the volume's `record`, and pause its update. `None` if
+/// the task must wait for a user. Its status then names the command.
 pub(super) fn roll_forward(
     view: &Snapshot,
     service: &Service,
@@ -40,9 +41,11 @@ pub(super) fn roll_forward(
         ..UpdateStatus::new(UpdateState::Paused, now)
     });
     let changes = match service.previous_spec() {
-        Some(it) if is_same_image(it.image(), &record.image) => {
+        // The previous spec has that image, as after an automatic rollback.
+        Some(previous) if is_same_image(previous.image(), &record.image) => {
             vec![Change::RollbackService(id, status)]
         }
+        // Otherwise the current spec gets that image, as after a restore of the managers.
         _ if is_trusted(view, service, volume, record) => {
             let mut spec = Box::new(service.spec.clone());
             if let TaskRuntime::Container(container) = &mut spec.task.runtime {
@@ -53,18 +56,24 @@ pub(super) fn roll_forward(
         }
         _ => return None,
     };
+    // The state may refuse the changes.
     Effect::of(view, &changes).ok()?;
     Some(changes)
 }
 
-/// A compromised node must not choose what other nodes run. So an image without a known order counts
-/// only after a restore, from the same repository, and for a service that runs on that node alone.
+/// Whether the service may get the image that the volume's node has recorded. A compromised node must not
+/// choose what other nodes run.
 fn is_trusted(view: &Snapshot, service: &Service, volume: &Volume, record: &ImageRecord) -> bool {
+    // A user has given the service that image before.
     if service.order_of(&record.image) != ImageOrder::default() {
         return true;
     }
-    let mut tasks = view.tasks_of_service(&service.id).filter(|it| it.wanted());
-    view.cluster().is_some_and(|it| record.order.epoch < it.epoch)
-        && repository(&record.image) == repository(service.spec.image())
-        && tasks.all(|it| it.node.is_none() || it.node == volume.node)
+    // Only restored managers can have forgotten such a request.
+    let was_restored = view.cluster().is_some_and(|cluster| record.order.epoch < cluster.epoch);
+    if !was_restored || repository(&record.image) != repository(service.spec.image()) {
+        return false;
+    }
+    // The image then runs only on the node that has recorded it.
+    let mut tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
+    tasks.all(|task| task.node.is_none() || task.node == volume.node)
 }

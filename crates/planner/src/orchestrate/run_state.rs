@@ -36,34 +36,44 @@ pub(crate) fn holds(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[A
     true
 }
 
+/// Stops the service's tasks. Those with a process wait while a service that must end first still runs.
 fn stop_in_turn(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) {
     // A job's completed task stays wanted, as the record of its work.
     let is_done = |task: &Task| service.job.is_some() && task.status.state == TaskState::Complete;
-    let mut left = Vec::from_iter(tasks.iter().filter(|it| it.wanted() && !is_done(it)));
-    let has_process = |task: &&Arc<Task>| task.may_have_process();
-    if left.iter().any(has_process) && is_needed(builder.view, service, builder.now) {
+    let to_stop = Vec::from_iter(tasks.iter().filter(|task| task.wanted() && !is_done(task)));
+    let has_process = to_stop.iter().any(|task| task.may_have_process());
+    let must_wait = has_process && is_needed(builder.view, service, builder.now);
+    if must_wait {
         builder.wake(service.id, builder.now.after(POLL_INTERVAL));
-        left.retain(|task| !has_process(task));
     }
-    for task in left {
+    for task in to_stop {
+        if must_wait && task.may_have_process() {
+            continue;
+        }
         stop(builder, task, Reason::StackStopped, decided_service(service).into());
     }
 }
 
-/// Whether a stopped service that must end first still runs. One that stays started is not waited for, and
-/// neither is a task that has overrun its grace period.
+/// Whether a stopped service that must end first still runs.
 fn is_needed(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
-    let runs = |task: &Task| {
+    let is_awaited = |task: &Task| {
+        // A task that has overrun its grace period is not waited for.
         let overdue_at = task.desired_since.after(stop_time(view, task)).after(STOP_MARGIN);
         task.may_run() && !view.is_lost(task) && (task.wanted() || now < overdue_at)
     };
-    let others = stopped_first(view, service).into_iter().filter_map(|id| view.service(&id));
-    let still_runs = |other: &Service| view.tasks_of_service(&other.id).any(|task| runs(task));
-    let mut stopping = others.filter(|other| other.is_stopped() && still_runs(other));
-    // Two services that wait for each other would never stop.
-    stopping.any(|other| !stopped_first(view, other).contains(&service.id))
+    for id in stopped_first(view, service) {
+        let Some(other) = view.service(&id) else { continue };
+        let is_stopping =
+            other.is_stopped() && view.tasks_of_service(&id).any(|task| is_awaited(task));
+        // Two services that wait for each other would never stop.
+        if is_stopping && !stopped_first(view, other).contains(&service.id) {
+            return true;
+        }
+    }
+    false
 }
 
+/// Marks the service as started once its dependencies are back, and holds it back until then.
 fn start_in_turn(builder: &mut PlanBuilder<'_>, service: &Service) {
     if let Some(unmet) = awaited_at_start(builder.view, service) {
         return builder.hold_back(service.id, unmet);
@@ -73,60 +83,69 @@ fn start_in_turn(builder: &mut PlanBuilder<'_>, service: &Service) {
     builder.decide(Reason::StackStarted, about, decided_service(service).into(), vec![started]);
 }
 
-/// The dependency that a starting service waits for. It has run before, so it doesn't wait for one that
-/// is removed or turned off, or that waits for it in turn.
+/// The dependency that a starting service waits for.
 pub(super) fn awaited_at_start(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    // The start has overtaken the stop, and the tasks that still run need the planner again.
-    let still_runs =
-        || view.tasks_of_service(&service.id).any(|it| it.wanted() && it.may_have_process());
-    if service.run_state != RunState::Starting || still_runs() {
+    if service.run_state != RunState::Starting {
         return None;
     }
+    // The start has overtaken the stop, and the tasks that still run need the planner again.
+    if view.tasks_of_service(&service.id).any(|task| task.wanted() && task.may_have_process()) {
+        return None;
+    }
+    if let Some(unmet) = dependency_not_back(view, service) {
+        return Some(unmet);
+    }
+    // A started service would bridge the release's wait with tasks of its old spec.
+    let release = newest(view, service.spec.annotations.stack())?;
+    if release.status.state.is_active() { restarting_dependency(view, service) } else { None }
+}
+
+/// The first dependency, or else the primary, that has yet to come back. The service has run before, so it
+/// doesn't wait for one that is removed or turned off, or that waits for it in turn.
+fn dependency_not_back(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let primary = service.spec.task.primary().map(|name| Dependency {
         service: name.to_owned(),
         condition: DependencyCondition::Started,
         restart: false,
     });
-    let waiting = dependents(view, service);
-    let unmet = service.spec.depends_on.iter().chain(&primary).find(|dependency| {
-        view.service_by_name(&dependency.service).is_some_and(|other| {
-            !other.is_turned_off()
-                && !waiting.contains(&other.id)
-                && !is_back(view, service, dependency, other)
-        })
-    });
-    let Some(unmet) = unmet else {
-        // A started service would bridge the release's wait with tasks of its old spec.
-        let release = newest(view, service.spec.annotations.stack())?;
-        if !release.status.state.is_active() {
-            return None;
+    let waiting_for_service = dependents(view, service);
+    for dependency in service.spec.depends_on.iter().chain(&primary) {
+        let Some(other) = view.service_by_name(&dependency.service) else { continue };
+        if other.is_turned_off() || waiting_for_service.contains(&other.id) {
+            continue;
         }
-        return restarting_dependency(view, service);
-    };
-    let name = unmet.service.clone();
-    let fault = TaskFault::AwaitsDependency { service: name.clone(), condition: unmet.condition };
-    Some(UnmetDependency { service: name, fault, is_of_release: false })
+        if !is_back(view, service, dependency, other) {
+            let name = dependency.service.clone();
+            let condition = dependency.condition;
+            let fault = TaskFault::AwaitsDependency { service: name.clone(), condition };
+            return Some(UnmetDependency { service: name, fault, is_of_release: false });
+        }
+    }
+    None
 }
 
-/// Whether `other` has met the `dependency` since its own start. A migration that is done still passes on
-/// the wait for its database.
+/// Whether `other` has met the `dependency` since its own start.
 fn is_back(view: &Snapshot, dependent: &Service, dependency: &Dependency, other: &Service) -> bool {
+    // `other` waits for its own turn. So even a migration that is done passes on the wait for its database.
     if other.run_state == RunState::Starting {
         return false;
     }
     let is_from_this_start = |task: &Task| {
-        let is_new = task.meta.created_at >= other.started_at;
-        task.wanted() && task.status.has_process() || task.ended_by_itself() && is_new
+        let runs = task.wanted() && task.status.has_process();
+        let has_exited_since = task.ended_by_itself() && task.meta.created_at >= other.started_at;
+        runs || has_exited_since
     };
-    let is_over = || is_finished(view, other) || is_cancelled(view, other);
+    let will_not_run_again = || is_finished(view, other) || is_cancelled(view, other);
     match dependency.condition {
         DependencyCondition::Started => {
             view.tasks_of_service(&other.id).any(|it| is_from_this_start(it))
                 || other.waits_for_schedule()
-                || is_over()
+                || will_not_run_again()
         }
         DependencyCondition::Healthy => is_met(view, dependent, dependency),
         // After a failed migration, the rules for releases decide which spec may run.
-        DependencyCondition::Completed => is_met(view, dependent, dependency) || is_over(),
+        DependencyCondition::Completed => {
+            is_met(view, dependent, dependency) || will_not_run_again()
+        }
     }
 }

@@ -18,23 +18,25 @@ pub(super) fn choose(mut slots: Vec<Slot<'_>>, keep: usize) -> (Vec<Slot<'_>>, V
     if slots.len() <= keep {
         return (slots, Vec::new());
     }
-    slots.sort_by_key(|slot| (!runs(slot), slot.number));
-    let mut on_node = BTreeMap::new();
-    let mut ranked: Vec<(usize, Slot<'_>)> = slots
-        .into_iter()
-        .map(|slot| match slot.only().and_then(|task| task.node) {
+    slots.sort_by_key(|slot| (!has_healthy_task(slot), slot.number));
+    // A slot's rank is its position on its node, so every node keeps one slot before any keeps two.
+    let mut slots_per_node = BTreeMap::new();
+    let mut ranked = Vec::with_capacity(slots.len());
+    for slot in slots {
+        let rank = match slot.only().and_then(|task| task.node) {
             Some(node) => {
-                let count = on_node.entry(node).or_insert(0_usize);
+                let count = slots_per_node.entry(node).or_insert(0_usize);
                 *count += 1;
-                (*count, slot)
+                *count
             }
-            None => (usize::MAX, slot),
-        })
-        .collect();
+            None => usize::MAX,
+        };
+        ranked.push((rank, slot));
+    }
     ranked.sort_by_key(|(rank, _)| *rank);
-    let mut stay: Vec<Slot<'_>> = ranked.into_iter().map(|(_, slot)| slot).collect();
-    let go = stay.split_off(keep.min(stay.len()));
-    (stay, go)
+    let mut kept: Vec<Slot<'_>> = ranked.into_iter().map(|(_, slot)| slot).collect();
+    let removed = kept.split_off(keep);
+    (kept, removed)
 }
 
 /// As [`choose`], for slots with volumes of their own. [`SlotRank`] gives the order.
@@ -49,8 +51,8 @@ pub(super) fn choose_members<'t>(
     }
     let family = sidecars::family(view, service);
     slots.sort_by_cached_key(|slot| SlotRank::of(view, &family, slot.number));
-    let go = slots.split_off(keep);
-    (slots, go)
+    let removed = slots.split_off(keep);
+    (slots, removed)
 }
 
 /// The numbers of the slots with a task that [`choose_members`] would remove now.
@@ -59,27 +61,30 @@ pub(crate) fn surplus_members(view: &Snapshot, service: &Service, keep: u64) -> 
         Vec::from_iter(view.tasks_of_service(&service.id).filter(|it| it.wanted()).cloned());
     tasks.sort_by_key(|task| task.slot);
     let keep = usize::try_from(keep).unwrap_or(usize::MAX);
-    let (_, go) = choose_members(view, service, slots(&tasks), keep);
-    go.iter().map(|slot| slot.number).collect()
+    let (_, removed) = choose_members(view, service, slots(&tasks), keep);
+    removed.iter().map(|slot| slot.number).collect()
 }
 
-/// Splits off the slots of a sidecar whose number its primary lacks, as far as the primary has enough
-/// other slots. `paired` has the numbers of the primary; it is empty for other services.
+/// Splits a sidecar's slots into those that stay and those that are removed. A slot stays if the primary has
+/// its number, or if the primary has too few slots for the sidecar's `replicas`.
+///
+/// `primary_numbers` is empty for a service that is no sidecar, which keeps all slots.
 pub(super) fn keep_paired<'t>(
     slots: Vec<Slot<'t>>,
-    paired: &BTreeSet<u64>,
+    primary_numbers: &BTreeSet<u64>,
     replicas: usize,
 ) -> (Vec<Slot<'t>>, Vec<Slot<'t>>) {
-    if paired.is_empty() {
+    if primary_numbers.is_empty() {
         return (slots, Vec::new());
     }
-    let (mut stay, mut unpaired): (Vec<_>, Vec<_>) =
-        slots.into_iter().partition(|slot| paired.contains(&slot.number));
-    let go = unpaired.split_off(replicas.saturating_sub(paired.len()).min(unpaired.len()));
-    stay.append(&mut unpaired);
-    (stay, go)
+    let (mut kept, mut unpaired): (Vec<_>, Vec<_>) =
+        slots.into_iter().partition(|slot| primary_numbers.contains(&slot.number));
+    let room_for_unpaired = replicas.saturating_sub(primary_numbers.len());
+    let removed = unpaired.split_off(room_for_unpaired.min(unpaired.len()));
+    kept.append(&mut unpaired);
+    (kept, removed)
 }
 
-fn runs(slot: &Slot<'_>) -> bool {
+fn has_healthy_task(slot: &Slot<'_>) -> bool {
     slot.wanted().any(|task| task.status.is_healthy())
 }

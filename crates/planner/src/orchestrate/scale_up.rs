@@ -4,8 +4,6 @@
 //! The position is only an optimisation. It is used while the service has not changed and the slots
 //! are empty. Otherwise the service is planned from the start.
 
-use std::sync::Arc;
-
 use swarm_types::{Reason, Service, ServiceId};
 
 use super::desired::DesiredService;
@@ -15,8 +13,8 @@ use crate::plan::builder::PlanBuilder;
 use crate::plan::scale_up_cursor::ScaleUpCursor;
 
 impl ScaleUpCursor {
-    /// The range of remaining slots after a full plan: those of `fill` from index `made`, and the
-    /// ones after them up to `replicas`. `None` if an existing slot has a higher number.
+    /// The slots that remain after a full plan has filled the first `made` of `fill`: the others of `fill`,
+    /// and the ones after them up to `replicas`. `None` unless they are one range of new slots.
     pub(super) fn rest(
         service: &Service,
         replicas: usize,
@@ -25,20 +23,20 @@ impl ScaleUpCursor {
         made: usize,
     ) -> Option<Self> {
         let next = fill.get(made)?.number;
-        let follows = |slot: &Slot<'_>| slot.number < next;
-        let fresh = fill[made..].iter().all(|slot| slot.tasks.is_empty());
-        if !fresh || !stay.iter().all(follows) {
+        let (filled, unfilled) = fill.split_at(made);
+        let is_new = |slot: &Slot<'_>| slot.tasks.is_empty();
+        // The next plan doesn't read tasks, so the range can hold no slot that has some.
+        if !unfilled.iter().all(is_new) || stay.iter().any(|slot| slot.number >= next) {
             return None;
         }
-        let before = fill[..made].iter().rev();
-        let first = before.take_while(|slot| slot.tasks.is_empty()).last();
-        let left = u64::try_from(replicas.checked_sub(stay.len() + made)?).ok()?;
-        Some(Self {
-            version: service.meta.version,
-            first: first.map_or(next, |slot| slot.number),
-            next,
-            last: next.checked_add(left.checked_sub(1)?)?,
-        })
+        // The range reaches back over the new slots that this plan has filled.
+        let mut first = next;
+        for slot in filled.iter().rev().take_while(|slot| is_new(slot)) {
+            first = slot.number;
+        }
+        let remaining = u64::try_from(replicas.checked_sub(stay.len() + made)?).ok()?;
+        let last = next.checked_add(remaining.checked_sub(1)?)?;
+        Some(Self { version: service.meta.version, first, next, last })
     }
 }
 
@@ -52,21 +50,27 @@ pub(crate) enum Filled {
     Changed,
 }
 
-/// Continues to fill a service.
-pub(crate) fn resume(builder: &mut PlanBuilder<'_>, id: ServiceId, fill: ScaleUpCursor) -> Filled {
-    let service = builder.view.service(&id).cloned();
+/// Gives the slots of `cursor` their first tasks, until the plan is full.
+pub(crate) fn resume(
+    builder: &mut PlanBuilder<'_>,
+    id: ServiceId,
+    cursor: ScaleUpCursor,
+) -> Filled {
+    let Some(service) = builder.view.service(&id).cloned() else { return Filled::Changed };
+    if service.meta.version != cursor.version {
+        return Filled::Changed;
+    }
     // The dependencies of a service are checked when the whole service is planned.
-    let resumable = |it: &Arc<Service>| {
-        it.meta.version == fill.version
-            && it.spec.depends_on.is_empty()
-            && it.spec.task.primary().is_none()
-    };
-    let Some(service) = service.filter(resumable) else { return Filled::Changed };
+    if !service.spec.depends_on.is_empty() || service.spec.task.primary().is_some() {
+        return Filled::Changed;
+    }
     let desired = DesiredService::of(builder.view, &service, &[]);
-    let taken = builder.view.tasks_in_slots(&id, fill.next, fill.last).next().map(|task| task.slot);
-    for number in fill.next..=fill.last {
+    let first_occupied =
+        builder.view.tasks_in_slots(&id, cursor.next, cursor.last).next().map(|task| task.slot);
+    for number in cursor.next..=cursor.last {
         builder.examined += 1;
-        if taken == Some(number) {
+        // The slot has got a task since the cursor was stored.
+        if first_occupied == Some(number) {
             return Filled::Changed;
         }
         let slot = &Slot::new(number);
@@ -74,7 +78,7 @@ pub(crate) fn resume(builder: &mut PlanBuilder<'_>, id: ServiceId, fill: ScaleUp
             NewTask { desired: &desired, slot, again: None, beside: None, moves_to: None };
         new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
         if builder.is_full() {
-            return Filled::Part(ScaleUpCursor { next: number, ..fill });
+            return Filled::Part(ScaleUpCursor { next: number, ..cursor });
         }
     }
     Filled::Whole

@@ -24,7 +24,12 @@ pub(super) fn decide(
 ) -> bool {
     let Some(due) = due_in_gap(schedule, job, wall).or_else(|| due_next(schedule, job, wall))
     else {
-        return is_over && std::mem::take(&mut job.queued);
+        // No new run is due, but a queued one starts when the present run has ended.
+        let starts_queued = is_over && job.queued;
+        if starts_queued {
+            job.queued = false;
+        }
+        return starts_queued;
     };
     if is_over {
         return true;
@@ -32,6 +37,7 @@ pub(super) fn decide(
     match schedule.overlap {
         Overlap::Replace => return true,
         Overlap::Queue if !job.queued => job.queued = true,
+        // The queue holds only one run.
         Overlap::Queue | Overlap::Skip => {
             job.skipped += 1;
             job.last_missed = due;
@@ -40,22 +46,30 @@ pub(super) fn decide(
     false
 }
 
-/// The last run that has become due after `scheduled_until`.
+/// The last run that has become due after `scheduled_until`, which it advances. Earlier runs are recorded as
+/// missed, and as a gap.
 fn due_next(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option<Timestamp> {
-    let due = times(schedule, Gap { after: job.scheduled_until, until: wall });
+    let after = job.scheduled_until;
+    let due = times(schedule, Gap { after, until: wall });
     let last = take_last(job, &due)?;
-    let is_cut = due.len() == MAX_MISSED;
-    if due.len() > 1 {
-        let until = if is_cut { wall } else { job.last_missed };
-        job.gaps = job.gaps.with(Gap { after: job.scheduled_until, until });
+    // More runs may be due than were listed, so the gap covers all the time until now.
+    if due.len() == MAX_MISSED {
+        job.gaps = job.gaps.with(Gap { after, until: wall });
+        job.scheduled_until = wall;
+        return Some(last);
     }
-    job.scheduled_until = if is_cut { wall } else { last };
+    if due.len() > 1 {
+        job.gaps = job.gaps.with(Gap { after, until: job.last_missed });
+    }
+    job.scheduled_until = last;
     Some(last)
 }
 
-/// The last run that has become due in a gap, because the wall clock has come back.
+/// The last run that has become due in a gap, because the wall clock has come back. Shortens the gaps by the
+/// runs that are due, so that none starts twice.
 fn due_in_gap(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option<Timestamp> {
     let mut gaps = job.gaps;
+    // The loop changes `job`, and each gap is judged by the status before it.
     let before = *job;
     let mut due = Vec::new();
     // The oldest gap has the earliest times.
@@ -68,11 +82,11 @@ fn due_in_gap(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Opti
             job.missed = job.missed.saturating_sub(times(schedule, *gap).len() as u64);
             job.last_missed = Timestamp::default();
         }
-        let times = times(schedule, Gap { until: gap.until.min(wall), ..*gap });
-        if !times.is_empty() {
+        let passed_runs = times(schedule, Gap { until: gap.until.min(wall), ..*gap });
+        if !passed_runs.is_empty() {
             gap.after = wall;
         }
-        due.extend(times);
+        due.extend(passed_runs);
     }
     job.gaps = gaps;
     take_last(job, &due)
@@ -86,6 +100,7 @@ fn take_last(job: &mut JobStatus, due: &[Timestamp]) -> Option<Timestamp> {
     Some(*last)
 }
 
+/// The times of the schedule within `span`, earliest first, and at most [`MAX_MISSED`] of them.
 fn times(schedule: &Schedule, span: Gap) -> Vec<Timestamp> {
     let all = std::iter::successors(schedule.next(span.after), |at| schedule.next(*at));
     all.take_while(|at| *at <= span.until).take(MAX_MISSED).collect()

@@ -2,7 +2,7 @@
 
 use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Reason, Service};
+use swarm_types::{Reason, Service, Task};
 
 use super::dependencies::waits_for_itself;
 use super::desired::DesiredService;
@@ -40,7 +40,8 @@ pub(super) struct Slots<'s, 't> {
     pub(super) exchange: bool,
 }
 
-/// Plans the slots of a service, except those in `apart`.
+/// Plans the slots of a service, except those in `apart`: advances the update, reconciles the slots that stay,
+/// and fills the empty ones.
 pub(super) fn serve(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -56,11 +57,17 @@ pub(super) fn serve(
         turns = rollout.turns(builder, desired);
     }
     for (index, (slot, occupants)) in stay.iter().zip(&occupants).enumerate() {
+        // Without a rollout, no slot has a turn.
         let turn = turns.get(index).copied().unwrap_or(Turn::Wait);
         reconcile_slot::reconcile(builder, desired, slot, occupants, turn);
     }
     break_deadlock(builder, desired, stay);
     fill_slots(builder, desired, stay, fill)
+}
+
+/// Lets a rollback complete although no slot is planned.
+pub(super) fn complete_rollback(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) {
+    serve(builder, desired, Slots { stay: &[], fill: &[], apart: &[], exchange: true });
 }
 
 /// Creates a task in each slot of `fill`, until the plan is full.
@@ -75,31 +82,47 @@ fn fill_slots(
     }
     // While an update is paused or waits, new slots get the same spec as the existing ones. If that would add
     // a writer they get the current spec, and wait only for what the update waits for.
-    let mut model =
-        stay.iter().flat_map(|slot| slot.wanted()).find(|task| desired.keeps_spec(builder, task));
-    if model.is_some() && !can_scale_previous_spec(builder.view, desired.service) {
-        model = None;
-    }
+    let mut existing = stay.iter().flat_map(|slot| slot.wanted());
+    let model = match existing.find(|task| desired.keeps_spec(builder, task)) {
+        Some(task) if can_scale_previous_spec(builder.view, desired.service) => Some(task),
+        _ => None,
+    };
     for (index, slot) in fill.iter().enumerate() {
+        // This plan may delete the task that the new one would refer to.
         if slot.newest().is_some_and(|newest| builder.touched(newest.id)) {
             continue;
         }
-        // A user may have restarted the last task of the slot, which then has an order to stop.
-        let last = || slot.tasks.iter().rev().find(|task| desired.keeps_spec(builder, task));
-        // The volumes of this slot may refuse an image that other slots keep.
-        let again = model.or_else(|| last().copied()).filter(|again| {
-            let mut alike =
-                slot.tasks.iter().filter(|it| it.spec_version() == again.spec_version());
-            alike.all(|it| refusal(builder.view, desired.service, it).is_none())
-        });
+        let again = task_to_copy(builder, desired, slot, model);
         let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
         let was_full = builder.is_full();
         new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
         if builder.is_full() {
+            // If the plan was full before, an existing slot may be unplanned, and `Part` would deny that.
             return if was_full { Served::Slots } else { Served::Part(index) };
         }
     }
     Served::Slots
+}
+
+/// The task whose old spec a new task in the empty `slot` gets; `None` if it gets the present spec. `model` is
+/// a task of another slot that keeps its old spec.
+fn task_to_copy<'t>(
+    builder: &PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    slot: &Slot<'t>,
+    model: Option<&'t Task>,
+) -> Option<&'t Task> {
+    let original = match model {
+        Some(task) => task,
+        // A user may have restarted the last task of the slot, which then has an order to stop.
+        None => slot.tasks.iter().copied().rfind(|task| desired.keeps_spec(builder, task))?,
+    };
+    // The volumes of this slot may refuse an image that other slots keep.
+    let was_refused = slot.tasks.iter().any(|task| {
+        task.spec_version() == original.spec_version()
+            && refusal(builder.view, desired.service, task).is_some()
+    });
+    if was_refused { None } else { Some(original) }
 }
 
 /// Whether the previous spec can have the current number of replicas without a second writer. Admission has

@@ -32,6 +32,7 @@ pub(super) fn remove(
     builder.decide_on(task, reason, expect, removal(task, reason));
 }
 
+/// The changes that mark a task for removal, and that delete it if it has no process.
 pub(super) fn removal(task: &Task, reason: Reason) -> Vec<Change> {
     let mut changes =
         vec![Change::SetDesired { task: task.id, desired: TaskState::Remove, reason }];

@@ -89,30 +89,38 @@ pub(super) fn progress(task: &Task) -> New {
 /// When a task that fails its probe, or is not READY yet, counts as failed; `None` for any other task.
 pub(super) fn deadline(view: &Snapshot, task: &Task) -> Option<ClusterTime> {
     let service = view.service(&task.service()?)?;
-    let since = task.status.applied_at;
+    let state = task.status.state;
+    let reported_at = task.status.applied_at;
     if task.fails_probe() {
-        return Some(since.after(view.verdict_rule(service).probe_limit));
+        return Some(reported_at.after(view.verdict_rule(service).probe_limit));
     }
-    let limit = match task.status.state {
-        // The wait for a node begins when the predecessor has released the address.
-        TaskState::New if task.spec().has_fixed_address() => {
-            let tasks = || view.tasks_of_service(&service.id);
-            if tasks().any(|old| !old.wanted() && awaits_address(task, old)) {
-                return None;
-            }
-            return tasks().map(|it| it.status.applied_at.after(PLACEMENT_TIMEOUT)).max();
+    if state >= TaskState::Ready {
+        return None;
+    }
+    // The wait for a node begins when the predecessor has released the fixed address.
+    if state == TaskState::New && task.spec().has_fixed_address() {
+        let tasks = || view.tasks_of_service(&service.id);
+        if tasks().any(|old| !old.wanted() && awaits_address(task, old)) {
+            return None;
         }
-        state if state < TaskState::Assigned && may_fail_over(view, task) => FAILOVER_TIMEOUT,
-        state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
-        state if state < TaskState::Ready => PREPARATION_TIMEOUT,
-        _ => return None,
+        let last_report = tasks().map(|other| other.status.applied_at).max()?;
+        return Some(last_report.after(PLACEMENT_TIMEOUT));
+    }
+    let timeout = if state >= TaskState::Assigned {
+        PREPARATION_TIMEOUT
+    } else if may_fail_over(view, task) {
+        FAILOVER_TIMEOUT
+    } else {
+        PLACEMENT_TIMEOUT
     };
-    // A predecessor that drains may hold what the task needs.
+    // A predecessor that drains may hold what the task needs, so the timeout begins after that.
     let (number, node) = task.slot_key();
     let drain = Drain::last(view, tasks_in(view, service, number, node).into_iter());
-    Some(drain.map_or(since, |it| it.ends.max(since)).after(limit))
+    let waits_since = drain.map_or(reported_at, |drain| drain.ends.max(reported_at));
+    Some(waits_since.after(timeout))
 }
 
+/// Whether the task mounts a volume with automatic failover.
 fn may_fail_over(view: &Snapshot, task: &Task) -> bool {
     let Some(mounter) = Mounter::of_template(&task.template) else { return false };
     let mounts = mounter.in_slot(view, task.slot);
@@ -124,12 +132,10 @@ fn may_fail_over(view: &Snapshot, task: &Task) -> bool {
 
 /// When an outgoing task stops waiting for `new`; `None` once `new` is READY, unless it fails its probe.
 pub(super) fn departure(view: &Snapshot, new: &Task) -> Option<ClusterTime> {
-    match new.status.state {
-        state if state < TaskState::Assigned => {
-            Some(new.status.applied_at.after(DEPARTURE_TIMEOUT))
-        }
-        _ => deadline(view, new),
+    if new.status.state < TaskState::Assigned {
+        return Some(new.status.applied_at.after(DEPARTURE_TIMEOUT));
     }
+    deadline(view, new)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{RolloutFault, TaskFault};
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{DeployAction, DeploymentState};
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::mount::MountKind;
@@ -43,7 +43,7 @@ pub(super) struct Rollout {
     config: UpdateConfig,
     slots: Vec<Progress>,
     /// Number of replacements in progress on nodes that accept no tasks now.
-    apart: usize,
+    busy_apart: usize,
 }
 
 impl Rollout {
@@ -64,29 +64,29 @@ impl Rollout {
         }
         let mut config = desired.config();
         // More turns than the budget allows would stop the members by slot number, and not by rank.
+        let is_unlimited = config.parallelism == 0;
         if let Some(max) = max_parallelism(builder.view, desired.service)
-            && !(1..=max).contains(&config.parallelism)
+            && (is_unlimited || config.parallelism > max)
         {
             config.parallelism = max;
         }
         let broken = broken_slots(builder.view, desired.service, builder.now);
-        let both = slots.iter().zip(occupants);
-        let slots = both.map(|(slot, tasks)| {
+        let mut states = Vec::with_capacity(slots.len());
+        for (slot, tasks) in slots.iter().zip(occupants) {
             let mut state = progress(builder, desired, &config, slot, tasks);
             // A healthy member that waits for the budget must not delay the replacement of a broken member.
             if broken.contains(&slot.number) && (state.paired || state.due == Due::InTurn) {
                 state.due = Due::AtOnce;
             }
-            state
-        });
-        let mut slots: Vec<Progress> = slots.collect();
-        defer_ready(&mut slots, occupants);
-        let mut on_their_way = 0;
-        for slot in apart {
-            let occupants = Occupants::of(builder, desired, slot);
-            on_their_way += usize::from(is_busy(builder, desired, slot, &occupants));
+            states.push(state);
         }
-        Some(Self { config, slots, apart: on_their_way })
+        defer_ready(&mut states, occupants);
+        let mut busy_apart = 0;
+        for slot in apart {
+            let tasks = Occupants::of(builder, desired, slot);
+            busy_apart += usize::from(is_busy(builder, desired, slot, &tasks));
+        }
+        Some(Self { config, slots: states, busy_apart })
     }
 
     /// Changes the state of the update if necessary. Returns true in that case: the service has
@@ -99,7 +99,8 @@ impl Rollout {
         // A node that missed the update of a global service catches up without a new one. Otherwise a
         // failure there would bring the previous spec back to other nodes.
         if desired.catches_up() {
-            if self.slots.iter().any(|slot| slot.due != Due::No || slot.paired) {
+            let is_replacing = self.slots.iter().any(|slot| slot.due != Due::No || slot.paired);
+            if is_replacing {
                 builder.follow(desired.service.id);
             }
             return false;
@@ -140,28 +141,31 @@ impl Rollout {
         }
         let failed = || self.firsts().filter(|first| first.failed);
         let untried = self.slots.iter().filter(|slot| slot.dirty).count();
-        let total = (untried + self.firsts().count()) as u128;
-        let ratio = u128::from(self.config.max_failure_millionths);
-        if failed().count() as u128 * 1_000_000 <= ratio * total {
+        let slots_to_update = (untried + self.firsts().count()) as u128;
+        // Both sides are in millionths of a task.
+        let tolerated = slots_to_update * u128::from(self.config.max_failure_millionths);
+        if failed().count() as u128 * 1_000_000 <= tolerated {
             return None;
         }
         failed().max_by_key(|first| (first.arrived, first.task)).map(|first| first.task)
     }
 
-    /// Completes the update after the monitor period of the last new task.
+    /// Completes the update after the monitor period of the last new task. Returns true if it does so now.
     fn complete(&self, builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
-        let arrives = |slot: &Progress| slot.first.as_ref().is_some_and(|it| it.arrived.is_none());
-        if self.slots.iter().any(|slot| slot.busy || arrives(slot)) {
+        let is_starting = self.firsts().any(|first| first.arrived.is_none());
+        if is_starting || self.slots.iter().any(|slot| slot.busy) {
             return false;
         }
         let UpdateConfig { monitor, delay, .. } = self.config;
-        let watch =
+        // As in Docker, the last task is watched for longer than the delay between two slots.
+        let watch_time =
             if delay >= monitor { delay.saturating_add(Duration::from_secs(1)) } else { monitor };
-        let last = self.firsts().filter_map(|first| first.arrived).max();
-        let over = last.map_or(builder.now, |last| last.after(watch));
-        if !is_over(over, watch, builder.now) {
-            builder.wake(desired.service.id, over);
-            return false;
+        if let Some(last_arrival) = self.firsts().filter_map(|first| first.arrived).max() {
+            let watch_ends = last_arrival.after(watch_time);
+            if !is_over(watch_ends, watch_time, builder.now) {
+                builder.wake(desired.service.id, watch_ends);
+                return false;
+            }
         }
         let state = if desired.rolls_back() {
             UpdateState::RollbackCompleted
@@ -191,33 +195,66 @@ impl Rollout {
         builder: &mut PlanBuilder<'_>,
         desired: &DesiredService<'_>,
     ) -> Vec<Turn> {
-        let mut turns = vec![Turn::Wait; self.slots.len()];
-        let mut ranked: Vec<usize> = (0..self.slots.len()).collect();
-        ranked.sort_by_key(|index| self.slots[*index].rank);
-        let mut begin = |chosen: fn(&Progress) -> bool, most: usize| {
-            let chosen = ranked.iter().filter(|index| chosen(&self.slots[**index]));
-            chosen.take(most).for_each(|index| turns[*index] = Turn::Begin);
-        };
-        begin(|slot| slot.due == Due::AtOnce, usize::MAX);
         let window = self.window(desired);
-        // An old task may stop for its successor while few enough slots are without a serving task.
-        if self.slots.iter().any(|slot| slot.paired) {
-            let out = match window {
-                Some(_) => self.busy(builder, desired, |slot| !slot.paired && !slot.watched),
-                None => self.busy(builder, desired, |slot| !slot.paired),
-            };
-            begin(|slot| slot.paired && slot.busy && !slot.watched, self.free(self.apart + out));
-        }
-        // Another replacement may begin while few enough are in progress.
-        if self.slots.iter().any(|slot| slot.due == Due::InTurn) {
-            let busy = self.apart + self.busy(builder, desired, |_| true);
-            let free = window.map_or(self.free(busy), |window| {
-                let watched = self.slots.iter().filter(|slot| slot.watched).count();
-                self.free(busy - watched).min(window.saturating_sub(busy))
-            });
-            begin(|slot| slot.due == Due::InTurn, free);
+        let mut stops_left = self.allowed_stops(builder, desired, window);
+        let mut starts_left = self.allowed_starts(builder, desired, window);
+        let mut by_rank: Vec<usize> = (0..self.slots.len()).collect();
+        by_rank.sort_by_key(|index| self.slots[*index].rank);
+        let mut turns = vec![Turn::Wait; self.slots.len()];
+        for index in by_rank {
+            let slot = &self.slots[index];
+            if slot.due == Due::AtOnce {
+                turns[index] = Turn::Begin;
+            }
+            // The old task still serves, and its successor needs it to stop.
+            if slot.paired && slot.busy && !slot.watched && stops_left > 0 {
+                stops_left -= 1;
+                turns[index] = Turn::Begin;
+            }
+            // The old task has no successor yet.
+            if slot.due == Due::InTurn && starts_left > 0 {
+                starts_left -= 1;
+                turns[index] = Turn::Begin;
+            }
         }
         turns
+    }
+
+    /// Number of old tasks that may stop for their successors now. The parallelism limits the slots without a
+    /// serving task. `window` is [`Self::window`].
+    fn allowed_stops(
+        &self,
+        builder: &mut PlanBuilder<'_>,
+        desired: &DesiredService<'_>,
+        window: Option<usize>,
+    ) -> usize {
+        if !self.slots.iter().any(|slot| slot.paired) {
+            return 0;
+        }
+        let unserved = match window {
+            // Monitor periods overlap, so a new task that is only watched counts as serving.
+            Some(_) => self.busy(builder, desired, |slot| !slot.paired && !slot.watched),
+            None => self.busy(builder, desired, |slot| !slot.paired),
+        };
+        self.free(self.busy_apart + unserved)
+    }
+
+    /// Number of replacements that may begin now. The parallelism limits those in progress. `window` is
+    /// [`Self::window`].
+    fn allowed_starts(
+        &self,
+        builder: &mut PlanBuilder<'_>,
+        desired: &DesiredService<'_>,
+        window: Option<usize>,
+    ) -> usize {
+        if !self.slots.iter().any(|slot| slot.due == Due::InTurn) {
+            return 0;
+        }
+        let in_progress = self.busy_apart + self.busy(builder, desired, |_| true);
+        let Some(window) = window else { return self.free(in_progress) };
+        // A new task that is only watched counts against the window, but not against the parallelism.
+        let watched = self.slots.iter().filter(|slot| slot.watched).count();
+        self.free(in_progress - watched).min(window.saturating_sub(in_progress))
     }
 
     /// Number of replacements that may be in progress while their monitor periods overlap: a third of the
@@ -231,7 +268,7 @@ impl Rollout {
         let mut mounts =
             desired.service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
         let has_data = mounts.any(|mount| {
-            mount.kind == MountKind::Volume || mount.kind == MountKind::Bind && !mount.read_only
+            mount.kind == MountKind::Volume || (mount.kind == MountKind::Bind && !mount.read_only)
         });
         if has_data {
             return None;
@@ -241,11 +278,12 @@ impl Rollout {
             return None;
         }
         let third = self.slots.len() / 3;
-        (third > self.free(0)).then_some(third)
+        let parallelism = self.free(0);
+        (third > parallelism).then_some(third)
     }
 
     /// Number of slots with a replacement in progress, or in the delay after one. Only slots for
-    /// which `counts` is true are included.
+    /// which `counts` is true are included. Requests a plan for the end of each delay.
     fn busy(
         &self,
         builder: &mut PlanBuilder<'_>,
@@ -257,11 +295,14 @@ impl Rollout {
         let mut busy = 0;
         for slot in self.slots.iter().filter(|slot| counts(slot)) {
             let arrived = slot.first.as_ref().and_then(|first| first.arrived);
-            let rests = arrived.map(|at| at.after(delay)).filter(|at| !is_over(*at, delay, now));
-            if let Some(until) = rests {
-                builder.wake(desired.service.id, until);
+            if let Some(delay_ends) = arrived.map(|at| at.after(delay))
+                && !is_over(delay_ends, delay, now)
+            {
+                builder.wake(desired.service.id, delay_ends);
+                busy += 1;
+            } else if slot.busy {
+                busy += 1;
             }
-            busy += usize::from(slot.busy || rests.is_some());
         }
         busy
     }
@@ -275,34 +316,38 @@ impl Rollout {
     }
 }
 
-/// Starts an update.
+/// Starts an update. Always returns true, as [`decide`] does.
 pub(super) fn begin(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
     let status = UpdateStatus::new(UpdateState::Updating, start(builder, desired));
     let obstacle = waits_for(builder, desired);
     set(builder, desired, UpdateStatus { obstacle, ..status })
 }
 
-/// Pauses the update or starts a rollback.
+/// Starts a rollback if the update's settings ask for one and it is possible. Otherwise pauses the update.
+/// Always returns true, as [`decide`] does.
 pub(super) fn fail(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
-    cause: RolloutFault,
+    failure: RolloutFault,
 ) -> bool {
-    let service = desired.service;
-    let state =
-        if desired.rolls_back() { UpdateState::RollbackPaused } else { UpdateState::Paused };
-    let mut paused =
-        UpdateStatus { cause: Some(cause.clone()), ..entering(builder, desired, state) };
     // There is no rollback of a rollback.
-    if !desired.rolls_back()
+    let tries_rollback = !desired.rolls_back()
         && desired.config().failure_action == FailureAction::Rollback
-        && !decides_rollback(builder.view, service)
-    {
-        match rollback(builder, desired, cause) {
+        && !decides_rollback(builder.view, desired.service);
+    let mut rollback_refusal = None;
+    if tries_rollback {
+        match rollback(builder, desired, failure.clone()) {
             Ok(changes) => return decide(builder, desired, changes),
-            Err(obstacle) => paused.obstacle = Some(*obstacle),
+            Err(refusal) => rollback_refusal = Some(*refusal),
         }
     }
+    let state =
+        if desired.rolls_back() { UpdateState::RollbackPaused } else { UpdateState::Paused };
+    let paused = UpdateStatus {
+        cause: Some(failure),
+        obstacle: rollback_refusal,
+        ..entering(builder, desired, state)
+    };
     set(builder, desired, paused)
 }
 
@@ -314,12 +359,14 @@ fn rollback(
 ) -> Result<Vec<Change>, Box<RolloutFault>> {
     let view = builder.view;
     let service = desired.service;
+    // A newer image has changed a volume, and the previous image must not open it.
     if let Some(fault) = service.previous_spec().and_then(|it| blocks_return(view, service, it)) {
         return Err(Box::new(fault));
     }
     let refused = |why: String| Box::new(RolloutFault::RollbackRefused { why });
     let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start(builder, desired));
     status.cause = Some(cause);
+    // A trial shows whether the previous spec conflicts with what other services have taken since.
     let trial = [Change::RollbackService(service.id, Box::new(status.clone()))];
     let review = Effect::of(view, &trial)
         .and_then(|effect| conflicts::review(&effect, &ConflictPolicy::default()))
@@ -344,8 +391,10 @@ fn failure_of(builder: &PlanBuilder<'_>, task: TaskId) -> RolloutFault {
 
 /// What holds a running update back.
 fn waits_for(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> Option<RolloutFault> {
-    let budget = || Some(blocked_update(builder.view, desired.service, builder.now)?.status());
-    let why = builder.held_back(desired.service.id).map(TaskFault::message).or_else(budget)?;
+    let why = match builder.held_back(desired.service.id) {
+        Some(awaited_service) => awaited_service.message(),
+        None => blocked_update(builder.view, desired.service, builder.now)?.status(),
+    };
     Some(RolloutFault::UpdateWaits { why })
 }
 
@@ -360,8 +409,10 @@ fn explain(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool 
         builder.wake(desired.service.id, builder.now.after(disruption::RETRY));
     }
     let obstacle = waits_for(builder, desired);
-    status.obstacle != obstacle
-        && set(builder, desired, UpdateStatus { obstacle, ..status.clone() })
+    if status.obstacle == obstacle {
+        return false;
+    }
+    set(builder, desired, UpdateStatus { obstacle, ..status.clone() })
 }
 
 /// The start time of an update: `now`, but not before the time of the spec. The clock of this
@@ -383,10 +434,12 @@ fn entering(
     }
 }
 
+/// Writes the update's status. Always returns true, as [`decide`] does.
 fn set(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, status: UpdateStatus) -> bool {
     decide(builder, desired, vec![Change::SetUpdateStatus(desired.service.id, Box::new(status))])
 }
 
+/// Plans changes of the service. Returns true, which tells [`Rollout::advance`] that the service has changed.
 fn decide(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,

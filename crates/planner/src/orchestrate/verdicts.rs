@@ -32,20 +32,17 @@ impl VerdictQueue {
         self.tasks.first().map(|(at, _)| self.next_look.max(*at))
     }
 
-    /// Looks at the tasks whose time has come, and at those of the services that this round has planned.
+    /// Asks for the verdicts that are due, and queues the tasks whose verdict lies ahead. Looks at the queued
+    /// tasks whose time has come, and at those of the services that this round has planned.
     pub(crate) fn plan(&mut self, builder: &mut PlanBuilder<'_>) {
         let view = builder.view;
         let now = builder.now;
-        let mut tasks = std::mem::take(&mut builder.under_review);
-        if self.due_at().is_some_and(|at| at <= now) {
-            self.next_look = now.after(INTERVAL);
-            while self.tasks.first().is_some_and(|(at, _)| *at <= now) {
-                tasks.extend(self.tasks.pop_first().map(|(_, task)| task));
-                builder.examined += 1;
-            }
-        }
+        let candidates = self.take_candidates(builder);
         let mut due = Vec::new();
-        for task in tasks.iter().filter_map(|id| view.task(id)).filter(|it| it.is_under_review()) {
+        for task in candidates.iter().filter_map(|id| view.task(id)) {
+            if !task.is_under_review() {
+                continue;
+            }
             let Some(service) = task.service().and_then(|id| view.service(&id)) else { continue };
             match view.verdict_rule(service).upcoming(task).at() {
                 Some(at) if at <= now => due.push(task.id),
@@ -56,9 +53,25 @@ impl VerdictQueue {
         for batch in due.chunks(MAX_TASKS) {
             let changes = vec![Change::JudgeTasks(batch.to_vec())];
             let about = ObjectId::Task(batch[0]);
-            if builder.decide(Reason::VerdictDue, about, Vec::new(), changes).is_none() {
+            let group = builder.decide(Reason::VerdictDue, about, Vec::new(), changes);
+            // The plan has not taken the batch, as when it is full, so the batch waits for the next look.
+            if group.is_none() {
                 batch.iter().for_each(|task| self.push(now, *task));
             }
         }
+    }
+
+    /// Takes the tasks to look at from the builder, and from the queue if its next look is due.
+    fn take_candidates(&mut self, builder: &mut PlanBuilder<'_>) -> BTreeSet<TaskId> {
+        let now = builder.now;
+        let mut tasks = std::mem::take(&mut builder.under_review);
+        if self.due_at().is_some_and(|at| at <= now) {
+            self.next_look = now.after(INTERVAL);
+            while self.tasks.first().is_some_and(|(at, _)| *at <= now) {
+                tasks.extend(self.tasks.pop_first().map(|(_, task)| task));
+                builder.examined += 1;
+            }
+        }
+        tasks
     }
 }
