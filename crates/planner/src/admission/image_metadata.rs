@@ -30,23 +30,33 @@ pub fn images_to_read(
     let mut wanted = BTreeMap::<String, Sensitive>::new();
     let Ok(changes) = draft(cx, submission, ids) else { return wanted };
     let Ok(effect) = screen(cx, &changes) else { return wanted };
-    // Scaling must not wait for a registry.
-    let restarted = effect
-        .services()
-        .filter(|(old, new)| old.is_none_or(|old| !new.runs_alike(old, &new.spec)));
-    let resumed = changes.iter().filter_map(|change| {
-        let Change::SetUpdateStatus(id, _) = change else { return None };
-        cx.view.service(id).filter(|it| is_paused_unread(cx.view, it))?;
-        effect.after.service(id).map(|it| &**it)
-    });
-    for new in restarted.map(|(_, new)| new).chain(resumed) {
-        let Some(container) = new.spec.task.container() else { continue };
-        let is_known = container.is_pinned() && container.image_metadata().is_some();
-        if !is_known {
-            let login = wanted.entry(container.image.clone()).or_default();
-            if new.spec.has_login() {
-                login.clone_from(&container.pull.registry_auth);
-            }
+    let mut services: Vec<&Service> = Vec::new();
+    for (old, new) in effect.services() {
+        // Scaling must not wait for a registry.
+        let keeps_tasks = old.is_some_and(|old| new.runs_alike(old, &new.spec));
+        if !keeps_tasks {
+            services.push(new);
+        }
+    }
+    // The request resumes an update that paused before any manager had read its image.
+    for change in &changes {
+        if let Change::SetUpdateStatus(id, _) = change
+            && cx.view.service(id).is_some_and(|old| is_paused_unread(cx.view, old))
+            && let Some(resumed) = effect.after.service(id)
+        {
+            services.push(resumed);
+        }
+    }
+    for service in services {
+        let Some(container) = service.spec.task.container() else { continue };
+        // A pinned image cannot change, so its recorded metadata still holds.
+        if container.is_pinned() && container.image_metadata().is_some() {
+            continue;
+        }
+        // Of the services that share an image, any that has a login provides it.
+        let login = wanted.entry(container.image.clone()).or_default();
+        if service.spec.has_login() {
+            login.clone_from(&container.pull.registry_auth);
         }
     }
     wanted
@@ -84,13 +94,14 @@ fn draft(
 /// Records the metadata in a spec whose image is final. Returns a warning if the image was unreadable.
 pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option<Notice> {
     let reading = cx.images.get(spec.image());
-    let read = reading.and_then(|it| it.as_ref().ok());
-    let metadata = read.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
+    let fresh = reading.and_then(|result| result.as_ref().ok());
+    let metadata = fresh.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
     spec.set_image_metadata(metadata);
     if spec.image_metadata().is_some() {
         return None;
     }
-    let cause = reading?.as_ref().err()?;
+    // There is nothing to warn of if no manager has tried to read the image.
+    let Some(Err(cause)) = reading else { return None };
     let image = familiar(spec.image());
     Some(Notice::about(&spec.annotations.name, |name| {
         format!(

@@ -158,6 +158,7 @@ pub fn retry_warnings(
     warnings
 }
 
+/// Plans and checks a submission whose specs are complete.
 fn plan(
     cx: AdmissionContext<'_>,
     submission: Submission,
@@ -182,6 +183,7 @@ fn plan(
     }
 }
 
+/// Settles the stack's images, drafts its changes, and takes the remaining steps of admission.
 fn deploy(
     cx: AdmissionContext<'_>,
     mut stack: StackSpec,
@@ -246,6 +248,7 @@ pub fn as_proposed(caller: &Caller, changes: &[Change]) -> Vec<Change> {
     [&[Change::Origin(Box::new(origin))], changes].concat()
 }
 
+/// The service, if it still has the `expected` spec version.
 fn service_at(view: &Snapshot, id: ServiceId, expected: u64) -> Result<&Service, Refusal> {
     let object = ObjectId::Service(id);
     let service = view.service(&id).ok_or(Refusal::NotFound(object))?;

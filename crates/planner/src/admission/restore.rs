@@ -75,8 +75,13 @@ pub fn admit_restore(
     screen(cx, &rollback.changes)?;
     let rollback = check_deployment(cx, rollback)?;
     let rolls_back = rollback.changes.iter().any(|it| matches!(it, Change::ReviseService(..)));
-    let current = if rolls_back { None } else { newest(view, &name).map(|it| it.revision) };
-    let revision = stack.revision.map(|it| it.number).or(current);
+    let revision = match stack.revision {
+        Some(of_data) => Some(of_data.number),
+        // Services return to specs that no deployment has recorded.
+        None if rolls_back => None,
+        // The current specs stay.
+        None => newest(view, &name).map(|last| last.revision),
+    };
     warnings.extend_from_slice(&rollback.warnings);
     warnings.extend(newer_data(view, &name, &targets, &rollback));
     warnings.extend(unrestorable_data(view, &name));
@@ -121,14 +126,17 @@ fn newer_data(
     targets: &[(Volume, RestoreSource)],
     rollback: &DeployPlan,
 ) -> Vec<String> {
-    let stays = |volume: &Volume| {
+    let keeps_data = |volume: &Volume| {
         volume.copy.has_data() && targets.iter().all(|(it, _)| it.id != volume.id)
     };
     let mut warnings = BTreeSet::new();
     for spec in rollback.objects.iter().filter_map(|it| it.spec.as_ref()) {
         let name = &spec.annotations.name;
         let Some(service) = view.service_by_name(name) else { continue };
-        for (_, volume) in newer_tasks(view, service, spec).into_iter().filter(|it| stays(it.1)) {
+        for (_, volume) in newer_tasks(view, service, spec) {
+            if !keeps_data(volume) {
+                continue;
+            }
             warnings.insert(format!(
                 "service {name} returns to an earlier image, but volume {} is not restored, and keeps what \
                  the newer one wrote",
@@ -137,19 +145,23 @@ fn newer_data(
         }
     }
     let undoes_job = rollback.changes.iter().any(|change| match change {
-        Change::CreateDeployment(it) => it.status.services.iter().any(|it| it.is_undone),
+        Change::CreateDeployment(deployment) => {
+            deployment.status.services.iter().any(|status| status.is_undone)
+        }
         _ => false,
     });
-    for volume in view.volumes().filter(|it| undoes_job && it.stack == stack && stays(it)) {
-        warnings.insert(format!(
-            "volume {} is not restored, and keeps any work of the jobs that will run again",
-            volume.name()
-        ));
+    if undoes_job {
+        for volume in view.volumes().filter(|volume| volume.stack == stack && keeps_data(volume)) {
+            warnings.insert(format!(
+                "volume {} is not restored, and keeps any work of the jobs that will run again",
+                volume.name()
+            ));
+        }
     }
     warnings.into_iter().collect()
 }
 
-/// The volume of each source. A removed one is created again.
+/// Validates the request, and returns the volume of each source. A removed one is created again.
 fn targets(
     view: &Snapshot,
     request: &StackRestoreRequest,
@@ -163,7 +175,8 @@ fn targets(
         return Err(InvalidRequest::ZeroDeadline);
     }
     let names = BTreeSet::from_iter(request.sources.iter().map(|it| &it.volume));
-    if names.len() != request.sources.len() || !(1..=MAX_VOLUMES).contains(&names.len()) {
+    let has_duplicate = names.len() != request.sources.len();
+    if has_duplicate || !(1..=MAX_VOLUMES).contains(&names.len()) {
         return Err(InvalidRequest::VolumeCount { limit: MAX_VOLUMES });
     }
     let is_mounted = |volume: &Volume| {
@@ -187,6 +200,7 @@ fn targets(
     Ok(targets)
 }
 
+/// Refuses while the stack is being removed or restored, and without `force` while a migration runs.
 fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), RequestConflict> {
     let stack = &request.stack.name;
     stack_removal::check_settled(view, stack)?;
@@ -196,11 +210,12 @@ fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), Requ
     }
 }
 
-/// Restores only the data if its specs are gone. Returns the warning.
+/// Restores only the data if its specs are gone: clears the revision and the time in `restore`. Returns a
+/// warning about that, or about a stack without services.
 fn drop_lost_revision(view: &Snapshot, restore: &mut StackRestore) -> Option<String> {
     let name = &restore.name;
-    let lost =
-        restore.revision.take_if(|own| view.deployments_of(name).all(|it| it.id != own.deployment));
+    let is_recorded = |id| view.deployments_of(name).any(|deployment| deployment.id == id);
+    let lost = restore.revision.take_if(|revision| !is_recorded(revision.deployment));
     if view.services_in(name).next().is_none() {
         return Some(format!("stack {name} has no services: deploy it again to use the data"));
     }

@@ -24,16 +24,25 @@ pub fn authorize_write(
     let effect = Effect::of(view, changes)?;
     check(&effect, caller)?;
     // The effect of a rollback or rotation depends on the specs that the service has.
-    let unchanged = effect.events.iter().filter_map(|event| {
-        let object @ ObjectId::Service(id) = event.object() else { return None };
-        Some(Expect { object, what: Expected::SpecVersion(view.service(&id)?.meta.spec_version) })
-    });
-    let cluster = view.cluster().map(|it| ObjectId::Cluster(it.id));
-    Ok(unchanged
-        .chain(cluster.map(|object| Expect { object, what: Expected::WithinQuota }))
-        .collect())
+    let mut conditions = Vec::new();
+    for event in &effect.events {
+        let object = event.object();
+        if let ObjectId::Service(id) = object
+            && let Some(stored) = view.service(&id)
+        {
+            conditions
+                .push(Expect { object, what: Expected::SpecVersion(stored.meta.spec_version) });
+        }
+    }
+    // Other writes may use up the quota before this one is applied.
+    if let Some(cluster) = view.cluster() {
+        conditions
+            .push(Expect { object: ObjectId::Cluster(cluster.id), what: Expected::WithinQuota });
+    }
+    Ok(conditions)
 }
 
+/// Checks the caller's rights, then the quota. If both fail for the caller's own stacks, the error names both.
 pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejection> {
     let Effect { before, after, events, .. } = effect;
     if caller.is_admin() {

@@ -98,6 +98,7 @@ fn rewrite_for_fork(
     }
 }
 
+/// Completes a service's spec, and returns warnings. An update keeps the `stored` registry login if it can.
 fn service(
     cx: AdmissionContext<'_>,
     stored: Option<&Service>,
@@ -108,7 +109,7 @@ fn service(
     spec.set_image_metadata(None);
     let Some(stored) = stored.map(|it| &it.spec) else { return admit_spec(spec, ids) };
     labels::drop_times_of_labels(stored, spec);
-    // Defaults and the login make a stored spec larger than the one that was admitted.
+    // A scale-down skips the checks: defaults and the login may have taken the stored spec over a size limit.
     let mut warnings =
         if is_scaled_down(stored, spec) { Vec::new() } else { admit_spec(spec, ids)? };
     // The login may be an admin's, and open every private image of the registry.
@@ -122,7 +123,7 @@ fn service(
     Ok(warnings)
 }
 
-/// Each error and warning names its object.
+/// Checks a stack's own fields, and completes each of its specs. Each error and warning names its object.
 fn stack(
     cx: AdmissionContext<'_>,
     stack: &mut StackSpec,
@@ -161,30 +162,32 @@ fn stack(
     }
     let mut names = BTreeSet::new();
     let mut warnings = Notices::default();
-    let mut declare = |kind: &'static str, it: &Annotations| {
-        let object = format!("{kind} {:.255}", it.name);
+    // Refuses a duplicate. Returns the name for messages, cut short because its size isn't checked yet.
+    let mut declare = |kind: &str, annotations: &Annotations| {
+        let short_name = format!("{:.255}", annotations.name);
+        let object = format!("{kind} {short_name}");
         if names.insert(object.to_ascii_lowercase()) {
-            Ok((kind, format!("{:.255}", it.name)))
+            Ok(short_name)
         } else {
             Err(Rejection::Invalid(InvalidRequest::Duplicate { object }))
         }
     };
-    for it in networks.iter_mut().filter(|it| !it.is_external) {
-        let (kind, object) = declare("network", &it.spec.annotations)?;
-        warnings.extend(within(kind, &object, admit_spec(&mut it.spec, ids))?);
+    for network in networks.iter_mut().filter(|network| !network.is_external) {
+        let short_name = declare("network", &network.spec.annotations)?;
+        warnings.extend(within("network", &short_name, admit_spec(&mut network.spec, ids))?);
     }
     for spec in secrets {
-        let (kind, object) = declare("secret", &spec.annotations)?;
-        warnings.extend(within(kind, &object, admit_spec(spec, ids))?);
+        let short_name = declare("secret", &spec.annotations)?;
+        warnings.extend(within("secret", &short_name, admit_spec(spec, ids))?);
     }
     for spec in configs {
-        let (kind, object) = declare("config", &spec.annotations)?;
-        warnings.extend(within(kind, &object, admit_spec(spec, ids))?);
+        let short_name = declare("config", &spec.annotations)?;
+        warnings.extend(within("config", &short_name, admit_spec(spec, ids))?);
     }
     for spec in services.iter_mut().map(|it| &mut it.spec) {
-        let (kind, object) = declare("service", &spec.annotations)?;
+        let short_name = declare("service", &spec.annotations)?;
         let stored = cx.view.service_by_name(&spec.annotations.name).map(AsRef::as_ref);
-        warnings.extend(within(kind, &object, service(cx, stored, spec, ids))?);
+        warnings.extend(within("service", &short_name, service(cx, stored, spec, ids))?);
         if spec.annotations.stack() != name {
             return Err(Rejection::Invalid(InvalidRequest::NoStackLabel {
                 service: spec.annotations.name.to_owned(),

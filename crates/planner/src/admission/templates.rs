@@ -13,27 +13,32 @@ const MAX_WORK: usize = 4 * Budget::SPEC.work;
 /// Bytes of a name in DNS.
 const MAX_HOSTNAME: usize = 253;
 
+/// Expands the templates of all `specs`, which share one budget.
+///
 /// # Errors
 ///
 /// Names the first field that has an invalid placeholder, or at which the budget ends.
 pub(super) fn check<'s>(
-    mut specs: impl Iterator<Item = &'s ServiceSpec>,
+    specs: impl Iterator<Item = &'s ServiceSpec>,
 ) -> Result<(), InvalidRequest> {
-    let mut work = MAX_WORK;
-    specs.try_for_each(|spec| {
-        let budget = Budget { work: work.min(Budget::SPEC.work), ..Budget::SPEC };
+    let mut request_work_left = MAX_WORK;
+    for spec in specs {
+        let granted = Budget { work: request_work_left.min(Budget::SPEC.work), ..Budget::SPEC };
         let name = &spec.annotations.name;
-        let left = expand(spec, budget)
-            .map_err(|why| InvalidRequest::Template { service: name.to_owned(), fault: why })?;
-        work -= budget.work - left.work;
-        Ok(())
-    })
+        let unused = expand(spec, granted)
+            .map_err(|fault| InvalidRequest::Template { service: name.to_owned(), fault })?;
+        request_work_left -= granted.work - unused.work;
+    }
+    Ok(())
 }
 
-/// Returns what is left of the budget.
+/// Expands one spec's templates, and checks the length of its hostname. Returns what is left of the budget.
 fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, TemplateFault> {
     let Some(container) = spec.task.container() else { return Ok(budget) };
-    if container.hostname.is_empty() && !texts(container).any(|(_, _, text)| text.contains("{{")) {
+    // A hostname needs its length checked, even if it has no placeholder.
+    let needs_check =
+        !container.hostname.is_empty() || texts(container).any(|(_, _, text)| text.contains("{{"));
+    if !needs_check {
         return Ok(budget);
     }
     let values = samples(spec);
@@ -75,18 +80,17 @@ fn samples(spec: &ServiceSpec) -> Placeholders {
     }
 }
 
-/// The fields in which nodes fill in placeholders, with their names and the keys of variables.
+/// The texts in which nodes fill in placeholders, as `(field, key, text)`. Only variables have a key.
 fn texts(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, &str, &str)> {
-    let env = if spec.has_env_templates() { spec.env.as_slice() } else { &[] };
-    let env = env.iter().filter_map(|pair| pair.split_once('='));
-    let env = env.map(|(key, value)| ("Env ", key, value));
+    let variables = if spec.has_env_templates() { spec.env.as_slice() } else { &[] };
+    let pairs = variables.iter().filter_map(|variable| variable.split_once('='));
+    let env = pairs.map(|(key, value)| ("Env ", key, value));
     let mounts = spec.mounts.iter().flat_map(|mount| {
-        let options = mount.volume.iter();
-        let labels = options.clone().flat_map(|it| it.labels.values());
-        let driver = options.filter_map(|it| it.driver.as_ref());
-        let driver = driver.flat_map(|it| it.options.values());
+        let labels = mount.volume.iter().flat_map(|volume| volume.labels.values());
+        let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+        let driver_options = driver.into_iter().flat_map(|driver| driver.options.values());
         let places = [&mount.source, &mount.target].into_iter();
-        places.chain(labels).chain(driver).map(|text| ("Mounts", "", text.as_str()))
+        places.chain(labels).chain(driver_options).map(|text| ("Mounts", "", text.as_str()))
     });
     std::iter::once(("Hostname", "", spec.hostname.as_str())).chain(env).chain(mounts)
 }

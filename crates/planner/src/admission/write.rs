@@ -56,6 +56,8 @@ impl Write {
         write
     }
 
+    /// Replaces the spec. That also restarts a service whose restart policy has given up, and lets an older
+    /// image start if the user has named it.
     pub(super) fn update_service(
         cx: AdmissionContext<'_>,
         stored: &Service,
@@ -64,7 +66,7 @@ impl Write {
         may_update(&stored.spec, &spec).map_err(UnsupportedRequest::Update)?;
         check_run(stored, &spec)?;
         let mut write = Self::of_stored(stored);
-        let order =
+        let image_order =
             if cx.policy.allow_older_image { order_again(cx.view, stored, &spec) } else { None };
         if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
             write.data_warnings.extend(release_warning(cx.view, stored, &spec));
@@ -76,7 +78,7 @@ impl Write {
             Change::UpdateService(stored.id, Box::new(spec))
         };
         write.changes.push(change);
-        write.changes.extend(order);
+        write.changes.extend(image_order);
         Ok(write)
     }
 

@@ -82,16 +82,23 @@ impl<'v> Release<'v> {
         name: &str,
         present: Option<&Service>,
     ) -> Option<(&'v DeployedService, &'v ServiceStatus)> {
-        let deployment = newest(self.view, self.stack).filter(|it| is_unfinished(it))?;
-        let (entry, status) = deployment.service(name)?;
-        let is_undone =
-            matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
+        let last = newest(self.view, self.stack)?;
+        if !is_unfinished(last) {
+            return None;
+        }
+        let (entry, status) = last.service(name)?;
+        // The deployment hasn't changed the service, or has taken its change back.
+        if entry.action == DeployAction::Keep
+            || matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack)
+        {
+            return None;
+        }
         let is_in_place = match (present, &entry.spec) {
             (Some(present), Some(spec)) => is_same_release(present, spec),
             (None, None) => true,
             _ => false,
         };
-        (entry.action != DeployAction::Keep && !is_undone && is_in_place).then_some((entry, status))
+        is_in_place.then_some((entry, status))
     }
 
     /// The entry of the last deployment, if its rollback had to leave the service on the image of `spec`.
@@ -99,35 +106,45 @@ impl<'v> Release<'v> {
         &self,
         spec: &ServiceSpec,
     ) -> Option<(&'v DeployedService, &'v ServiceStatus)> {
-        let entry = newest(self.view, self.stack)?.service(&spec.annotations.name);
-        entry.filter(|(earlier, status)| {
-            status.state == RolloutState::Retained
-                && earlier.spec.as_ref().map(ServiceSpec::image) == Some(spec.image())
-        })
+        let (entry, status) = newest(self.view, self.stack)?.service(&spec.annotations.name)?;
+        if status.state != RolloutState::Retained {
+            return None;
+        }
+        let retained_image = entry.spec.as_ref()?.image();
+        (retained_image == spec.image()).then_some((entry, status))
     }
 
     /// Records what the deployment does with a service. Fills in `before`, `kind`, `deployer` and
     /// `is_declared`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
         let mut status = ServiceStatus::default();
-        let removed = || self.unfinished(&entry.name, None).map(|(it, _)| it.kind);
-        entry.kind = present.map(|it| it.kind).or_else(removed).unwrap_or_default();
         entry.is_declared = self.declared.contains(&entry.name);
-        let recorded = || self.unfinished(&entry.name, None).map(|(it, _)| &it.deployer);
-        entry.deployer =
-            present.map(|it| &it.deployer).or_else(recorded).cloned().unwrap_or_default();
+        if let Some(service) = present {
+            entry.kind = service.kind;
+            entry.deployer = service.deployer.clone();
+        } else if let Some((removal, _)) = self.unfinished(&entry.name, None) {
+            // An unfinished deployment has removed the service, so only its entry knows these.
+            entry.kind = removal.kind;
+            entry.deployer = removal.deployer.clone();
+        } else {
+            // The service is new.
+            entry.kind = ServiceKind::default();
+            entry.deployer = String::new();
+        }
         if entry.action == DeployAction::Keep {
+            // A job that stays as it is keeps the marks of an earlier restore or rollback.
             status.is_undone = present.is_some_and(|service| is_undone(self.view, service));
             if present.is_some_and(|service| is_cancelled(self.view, service)) {
                 status.state = RolloutState::Cancelled;
             }
         } else {
-            let unfinished = self.continued(&entry, present);
-            entry.before = match unfinished {
-                Some((earlier, _)) => earlier.before.clone(),
-                None => present.map(|service| proven_spec(self.view, service).clone()),
-            };
-            status.is_irreversible = unfinished.is_some_and(|(_, it)| it.is_irreversible);
+            if let Some((earlier, earlier_status)) = self.continued(&entry, present) {
+                // The last change hasn't completed, so a rollback must go back to before it.
+                entry.before = earlier.before.clone();
+                status.is_irreversible = earlier_status.is_irreversible;
+            } else {
+                entry.before = present.map(|service| proven_spec(self.view, service).clone());
+            }
             status.state = match entry.action {
                 DeployAction::Remove => RolloutState::Healthy,
                 _ => RolloutState::InProgress,
@@ -215,14 +232,15 @@ impl<'v> Release<'v> {
         declared_volumes::add_to(&mut plan, view, &after);
         self.await_sidecars(&after);
         self.decide_kinds(&after);
-        let is_same = plan.objects.is_empty() && self.keeps_services();
-        let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
-        plan.objects.extend(entries.flatten());
+        let changes_nothing = plan.objects.is_empty() && self.keeps_services();
+        for (entry, _) in self.services.values() {
+            plan.objects.extend(planned(view, &after, entry));
+        }
         plan.data_effects.extend(data_effects::of(view, &after, &plan.objects));
         plan.data_effects.sort();
         plan.data_effects.dedup();
         plan.target_revision = header.target_revision.unwrap_or_default();
-        if is_same && self.is_settled(&header) {
+        if changes_nothing && self.is_settled(&header) {
             return Ok(plan);
         }
         // The stack has no service left whose rollout a deployment could follow.
@@ -306,14 +324,16 @@ impl<'v> Release<'v> {
 
     /// In a stack that is stopped, even in part, the services that a rollback creates again are stopped too.
     fn stay_stopped(&mut self) {
-        if !services_of(self.view, self.stack).values().any(|it| it.is_stopped()) {
+        let services = services_of(self.view, self.stack);
+        if !services.values().any(|service| service.is_stopped()) {
             return;
         }
-        let created = self.changes.iter().filter_map(|change| match change {
-            Change::CreateService(it) => Some(Change::SetRunState(it.id, RunState::Stopped)),
-            _ => None,
-        });
-        let mut stops = Vec::from_iter(created);
+        let mut stops = Vec::new();
+        for change in &self.changes {
+            if let Change::CreateService(created) = change {
+                stops.push(Change::SetRunState(created.id, RunState::Stopped));
+            }
+        }
         self.changes.append(&mut stops);
         let stack = self.stack;
         let warning = if is_stack_stopped(self.view, stack) {
@@ -360,12 +380,16 @@ impl<'v> Release<'v> {
         }
         self.declared.iter().any(|name| {
             let Some(service) = view.service_by_name(name) else { return false };
-            let data = |spec: &ServiceSpec| {
+            let written_data = |spec: &ServiceSpec| {
                 BTreeSet::from_iter(written(view, service.id, spec).into_keys())
             };
-            let recorded = last.service(name).map(|(entry, _)| entry).filter(|it| it.is_declared);
-            let known = recorded.and_then(|it| it.spec.as_ref()).map(data).unwrap_or_default();
-            !data(&service.spec).is_subset(&known)
+            let last_declared_spec = match last.service(name) {
+                Some((entry, _)) if entry.is_declared => entry.spec.as_ref(),
+                // The last files didn't define the service, so none of its writes were declared.
+                _ => None,
+            };
+            let declared_data = last_declared_spec.map(written_data).unwrap_or_default();
+            !written_data(&service.spec).is_subset(&declared_data)
         })
     }
 
@@ -421,17 +445,25 @@ impl<'v> Release<'v> {
         if present.is_empty() {
             return true;
         }
+        let Some(last) = newest(self.view, self.stack) else { return false };
         // The first deployment didn't complete, and all services are still as it left them.
-        newest(self.view, self.stack).is_some_and(|last| last.is_first && is_unfinished(last))
+        last.is_first
+            && is_unfinished(last)
             && present
                 .into_iter()
                 .all(|(name, service)| self.unfinished(name, Some(service)).is_some())
     }
 
+    /// The new deployment, in its initial state.
     fn deployment(self, header: Header, revision: u64) -> Deployment {
-        let unfinished = newest(self.view, self.stack).filter(|it| is_unfinished(it));
         let is_first = self.is_first();
-        let unfinished = unfinished.filter(|it| !it.is_first && !it.is_rollback);
+        // As in `continued`, the rollback of this deployment also undoes an unfinished release before it.
+        let continued_versions = match newest(self.view, self.stack) {
+            Some(last) if is_unfinished(last) && !last.is_first && !last.is_rollback => {
+                last.versions.as_slice()
+            }
+            _ => &[],
+        };
         let (services, statuses) = self.services.into_values().unzip();
         let DeploymentOrigin { id, principal, caller } = header.origin;
         Deployment {
@@ -448,9 +480,7 @@ impl<'v> Release<'v> {
             target_revision: header.target_revision.unwrap_or_default(),
             progress_deadline: header.progress_deadline,
             services,
-            versions: self
-                .objects
-                .into_versions(self.view, unfinished.map_or(&[], |it| &it.versions)),
+            versions: self.objects.into_versions(self.view, continued_versions),
             status: DeploymentStatus {
                 state: DeploymentState::Running,
                 services: statuses,
@@ -465,19 +495,28 @@ impl<'v> Release<'v> {
 /// The current spec of the service, or its rollback target while the update to it hasn't completed. A
 /// target that the service's data forbids doesn't count.
 fn proven_spec<'s>(view: &Snapshot, service: &'s Service) -> &'s ServiceSpec {
-    let obstacle = service.update_status().and_then(|it| it.obstacle.as_ref());
-    if !service.is_unproven() || matches!(obstacle, Some(RolloutFault::DataChanged { .. })) {
+    if !service.is_unproven() {
         return &service.spec;
     }
-    let target = service.previous_spec();
-    target.filter(|spec| view.can_take(service.id, spec)).unwrap_or(&service.spec)
+    // The new image may have changed the data, so the earlier one must not start on it.
+    let obstacle = service.update_status().and_then(|update| update.obstacle.as_ref());
+    if matches!(obstacle, Some(RolloutFault::DataChanged { .. })) {
+        return &service.spec;
+    }
+    match service.previous_spec() {
+        Some(target) if view.can_take(service.id, target) => target,
+        // There is no target, an object that it names is gone, or its port or route is taken.
+        _ => &service.spec,
+    }
 }
 
-/// `None` for a service that an earlier deployment has removed.
+/// What the user's plan shows about a service; `None` for one that an earlier deployment has removed.
 fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option<PlannedObject> {
     let mut object = PlannedObject::new("service", &entry.name, entry.action);
     let old = view.service_by_name(&entry.name);
-    let Some(new) = after.service_by_name(&entry.name) else { return old.map(|_| object) };
+    let Some(new) = after.service_by_name(&entry.name) else {
+        return old.is_some().then_some(object);
+    };
     let is_new_run = match old {
         Some(old) if old.job.is_some() => {
             old.job.map(|job| job.iteration) != new.job.map(|job| job.iteration)
@@ -504,6 +543,7 @@ fn is_started(service: &Service, after: &Snapshot) -> bool {
     service.is_stopped() && after.service(&service.id).is_some_and(|it| !it.is_stopped())
 }
 
+/// Ends the active deployment `last`, because `caller` has started `revision`.
 fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {
     let mut status = DeploymentStatus { state: DeploymentState::Superseded, ..last.status.clone() };
     let fault = RolloutFault::Superseded { revision, caller: caller.to_owned() };

@@ -12,34 +12,48 @@ use crate::review::route_auth::opens_routes;
 /// Records the [predecessors](Service::predecessors) of the new services. Removals come first, because they
 /// release the ports.
 pub(super) fn link_successors(view: &Snapshot, changes: &mut [Change]) {
-    changes.sort_by_key(|it| !matches!(it, Change::RemoveService(_)));
+    changes.sort_by_key(|change| !matches!(change, Change::RemoveService(_)));
     let removed = Vec::from_iter(changes.iter().filter_map(|change| match change {
         Change::RemoveService(id) => view.service(id),
         _ => None,
     }));
     for change in changes {
         let Change::CreateService(new) = change else { continue };
-        let renamed = removed.iter().filter(|old| succeeds(view, old, &new.spec));
-        // After a failed rename, the tasks of the name before it may be the only ones that serve.
-        let ids = renamed.flat_map(|old| old.predecessors.iter().copied().chain([old.id]));
-        let has_tasks = |id: &ServiceId| view.tasks_of_service(id).any(|it| it.wanted());
-        let predecessors = ids.filter(has_tasks).collect();
+        let mut candidates = Vec::new();
+        for old in removed.iter().filter(|old| succeeds(view, old, &new.spec)) {
+            // After a failed rename, the tasks of the name before it may be the only ones that serve.
+            candidates.extend(old.predecessors.iter().copied());
+            candidates.push(old.id);
+        }
+        let has_tasks = |id: &ServiceId| view.tasks_of_service(id).any(|task| task.wanted());
+        let predecessors = candidates.into_iter().filter(has_tasks).collect();
         new.predecessors = predecessors;
     }
 }
 
-/// The old tasks get the requests of all new routes. So none of these may belong to a third service, or
-/// admit clients that the old routes refuse.
+/// Whether `new` is the removed service `old` under another name.
 fn succeeds(view: &Snapshot, old: &Service, new: &ServiceSpec) -> bool {
-    let mut owners = Vec::new();
+    let mut takes_route = false;
     for route in new.routes() {
-        let same = view.routes_of(&route.host).filter(|(_, it)| it.path == route.path);
-        owners.extend(same.map(|(owner, _)| owner.id));
+        for (owner, existing) in view.routes_of(&route.host) {
+            if existing.path != route.path {
+                continue;
+            }
+            // The old tasks would get the requests of all new routes, also of this third service's.
+            if owner.id != old.id {
+                return false;
+            }
+            takes_route = true;
+        }
     }
-    let is_taken_over = |port: &PortConfig| {
-        let mut ports = new.endpoint.ports.iter().filter(|it| it.mode == PublishMode::Ingress);
-        ports.any(|it| (it.protocol, it.published) == (port.protocol, port.published))
+    let is_taken_over = |old_port: &PortConfig| {
+        new.endpoint.ports.iter().any(|port| {
+            port.mode == PublishMode::Ingress
+                && port.protocol == old_port.protocol
+                && port.published == old_port.published
+        })
     };
-    let takes_over = !owners.is_empty() || old.endpoint.ports.iter().any(is_taken_over);
-    takes_over && owners.iter().all(|owner| *owner == old.id) && !opens_routes(&old.spec, new)
+    let takes_over = takes_route || old.endpoint.ports.iter().any(is_taken_over);
+    // The old tasks must not serve clients that their own routes refuse.
+    takes_over && !opens_routes(&old.spec, new)
 }

@@ -29,7 +29,9 @@ pub fn binds_to_check(
         return by_node;
     }
     for task in services(view, stack).flat_map(|service| tasks_with_binds(view, service)) {
-        if let Some(node) = task.node.filter(|node| !view.is_down(*node)) {
+        if let Some(node) = task.node
+            && !view.is_down(node)
+        {
             by_node.entry(node).or_default().push(task.id);
         }
     }
@@ -45,6 +47,7 @@ pub(crate) struct BindRestarts {
 }
 
 impl BindRestarts {
+    /// Restarts each service with a `replaced` source if the caller is an admin, and warns otherwise.
     pub(crate) fn of(
         view: &Snapshot,
         stack: &StackSpec,
@@ -81,7 +84,7 @@ fn services<'v>(view: &'v Snapshot, stack: &'v StackSpec) -> impl Iterator<Item 
     services.filter(|it| !it.spec.mode.is_job() && it.kind != ServiceKind::OneShot)
 }
 
-/// Leaves out the tasks that an update is going to replace anyway.
+/// The running tasks with a bind mount, except those that an update is going to replace anyway.
 fn tasks_with_binds<'v>(
     view: &'v Snapshot,
     service: &'v Service,

@@ -38,25 +38,35 @@ pub(super) enum Phase {
 impl Phase {
     /// The phase of a rollout that has not ended.
     pub(super) fn of_rollout(view: &Snapshot, deployment: &Deployment) -> Self {
-        let mut has_new = false;
-        let mut has_old = false;
+        let mut has_new_server = false;
+        let mut has_pending_slot = false;
         let mut has_job = false;
-        for entry in deployment.services.iter().filter(|it| it.action != DeployAction::Keep) {
+        for entry in deployment.services.iter().filter(|entry| entry.action != DeployAction::Keep) {
             let Some(service) = service_of(view, deployment.stack(), &entry.name) else { continue };
             let slots = ServiceSlots::of(view, service);
             if entry.is_one_shot(Some(service)) {
                 has_job = true;
-            } else if slots.desired > 0 && slots.serving().max(slots.ready()) == 0 {
+            } else if slots.desired > 0 && slots.serving() == 0 && slots.ready() == 0 {
+                // This new service hasn't started yet, but no request depends on it.
                 if entry.action == DeployAction::Create && !serves_visitors(deployment, service) {
                     continue;
                 }
+                // The service has a gap, which causes errors even in a good release.
                 return Self::Inconclusive;
             } else {
-                has_new |= slots.ready() > 0;
+                has_new_server |= slots.ready() > 0;
             }
-            has_old |= slots.ready() < slots.desired;
+            has_pending_slot |= slots.ready() < slots.desired;
         }
-        if !has_new || (has_job && has_old) { Self::Inconclusive } else { Self::Mixed }
+        // All errors so far come from the old tasks.
+        if !has_new_server {
+            return Self::Inconclusive;
+        }
+        // Old tasks may fail on data that the job has migrated.
+        if has_job && has_pending_slot {
+            return Self::Inconclusive;
+        }
+        Self::Mixed
     }
 }
 
@@ -115,6 +125,7 @@ impl Look<'_> {
     ) -> Result<(), LimitExceeded> {
         let limit = self.limit;
         let now = self.now;
+        // A broken login fails every request, so the counts say nothing about the release.
         if let Some(why) = self.login_fault() {
             watch.counts_from = None;
             if phase == Phase::RolledOut || watch.rolled_out_at.is_some() {
@@ -124,31 +135,36 @@ impl Look<'_> {
             return Ok(());
         }
         if watch.rolled_out_at.is_none() {
-            let counts = match phase {
-                Phase::Inconclusive => false,
-                // Otherwise errors from the old tasks would roll back the release that fixes them.
-                Phase::Mixed => watch.baseline.error_rate() <= limit.rate(),
-                Phase::RolledOut => true,
-            };
-            if !counts {
-                watch.counts_from = None;
-            } else if watch.counts_from.is_none() {
-                watch.counts_from = Some(now.after(self.settle_time()));
-            }
-            watch.rolled_out_at = (phase == Phase::RolledOut).then_some(now);
+            self.follow_rollout(watch, phase);
         }
-        let Some(from) = watch.counts_from else { return Ok(()) };
+        let Some(counts_from) = watch.counts_from else { return Ok(()) };
         // A manager that has restarted lacks the earlier counts, and watches for the whole time again.
-        let from = from.max(self.series.started_at);
+        let from = counts_from.max(self.series.started_at);
         let is_over = watch.rolled_out_at.is_some_and(|at| now.since(at.max(from)) >= limit.watch);
-        let after = self.series.since(self.service, from.max(now.before(limit.watch)));
-        let finding = error_rate::judge(limit, watch.baseline, after);
+        let recent = self.series.since(self.service, from.max(now.before(limit.watch)));
+        let finding = error_rate::judge(limit, watch.baseline, recent);
         let fails_early = finding == Finding::FarWorse && now.since(from) >= MIN_WINDOW;
         watch.has_ended = is_over || fails_early;
         if watch.has_ended {
-            watch.warning = conclusion(finding, limit, watch.baseline, after)?;
+            watch.warning = conclusion(finding, limit, watch.baseline, recent)?;
         }
         Ok(())
+    }
+
+    /// Counts requests only while errors can be blamed on the release, and records the rollout's end.
+    fn follow_rollout(&self, watch: &mut RequestWatch, phase: Phase) {
+        let blames_release = match phase {
+            Phase::Inconclusive => false,
+            // Otherwise errors from the old tasks would roll back the release that fixes them.
+            Phase::Mixed => watch.baseline.error_rate() <= self.limit.rate(),
+            Phase::RolledOut => true,
+        };
+        if !blames_release {
+            watch.counts_from = None;
+        } else if watch.counts_from.is_none() {
+            watch.counts_from = Some(self.now.after(self.settle_time()));
+        }
+        watch.rolled_out_at = (phase == Phase::RolledOut).then_some(self.now);
     }
 }
 
@@ -161,7 +177,7 @@ pub(super) struct LimitExceeded {
     after: Tally,
 }
 
-/// The warning of a release that passes, or the failure.
+/// The warning of a release that passes, which is empty within the limit, or the failure.
 fn conclusion(
     finding: Finding,
     limit: ErrorLimit,
@@ -194,11 +210,12 @@ pub(crate) fn unwatched_warning(old: Option<&ServiceSpec>, new: &ServiceSpec) ->
             && fields.error_limit == Some(limit)
             && fields.routes == new.annotations.fields.routes
     };
-    (!old.is_some_and(is_same)).then(|| {
-        format!(
-            "label {MAX_ERROR_RATE_LABEL} of service {} has no effect on this change: only `swarm up` \
-             and `swarm stack deploy` watch requests",
-            new.annotations.name
-        )
-    })
+    if old.is_some_and(is_same) {
+        return None;
+    }
+    Some(format!(
+        "label {MAX_ERROR_RATE_LABEL} of service {} has no effect on this change: only `swarm up` \
+         and `swarm stack deploy` watch requests",
+        new.annotations.name
+    ))
 }

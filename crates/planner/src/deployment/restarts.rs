@@ -12,7 +12,8 @@ use crate::facts::stack::newest;
 
 /// Whether the service has tasks before and after it gets `spec`. Otherwise no change restarts it.
 pub(super) fn keeps_replicas(present: &Service, spec: &ServiceSpec) -> bool {
-    [&present.spec, spec].iter().all(|it| it.mode != ServiceMode::Replicated { replicas: 0 })
+    let scaled_to_zero = ServiceMode::Replicated { replicas: 0 };
+    present.spec.mode != scaled_to_zero && spec.mode != scaled_to_zero
 }
 
 /// Whether `restart: true` restarts a service that would keep its tasks with `spec`. `replaced` has the names
@@ -42,11 +43,14 @@ pub(super) fn has_died_waiting(view: &Snapshot, service: &Service) -> bool {
     }
     let Some(deployment) = newest(view, service.spec.annotations.stack()) else { return false };
     let slots = ServiceSlots::of(view, service);
-    let idle = slots.all.iter().filter(|slot| slot.wanted().next().is_none());
-    let mut last = idle.filter_map(|slot| slot.newest());
-    last.any(|task| {
-        !slots.is_current(task)
-            && task.ended_by_itself()
-            && task.status.applied_at >= deployment.meta.created_at
+    slots.all.iter().any(|slot| {
+        // The slot has a task that runs or is about to.
+        if slot.wanted().next().is_some() {
+            return false;
+        }
+        let Some(last) = slot.newest() else { return false };
+        let exited_during_deployment =
+            last.ended_by_itself() && last.status.applied_at >= deployment.meta.created_at;
+        exited_during_deployment && !slots.is_current(last)
     })
 }

@@ -53,6 +53,7 @@ pub(crate) fn add_specs(
         .map_err(|error| OperationFault::SpecsRefused { why: error.to_string() })
 }
 
+/// Does the work of [`add_specs`]. The restore of a single volume has no specs to add.
 fn with_specs(
     builder: &mut PlanBuilder<'_>,
     operation: &Operation,
@@ -105,6 +106,7 @@ pub(crate) fn plan_specs(
         .services
         .values()
         .all(|(entry, _)| matches!(entry.action, DeployAction::Keep | DeployAction::Await));
+    // No deployment, update or job run has followed the data, so there is nothing to roll back.
     if moment.next.is_none() && keeps_specs && !release.changes_undone_jobs() {
         return Ok(DeployPlan {
             warnings: release.objects.warnings.lines(),
@@ -117,15 +119,22 @@ pub(crate) fn plan_specs(
 /// Orders the image of each service that an automatic rollback has already taken back. Its volumes still
 /// record the newer image, and a restored copy cannot prove that this one wrote nothing.
 fn image_orders(view: &Snapshot, stack: &str) -> Vec<Change> {
-    let volumes = view.volumes().filter(|it| it.stack_restore().is_some_and(|it| it.name == stack));
-    let outdated = volumes.flat_map(|it| &it.images).filter_map(|record| {
-        let service = service_of(view, stack, &record.service)?;
-        let image = service.spec.image();
-        let is_older =
-            !is_same_image(image, &record.image) && service.order_of(image) < record.order;
-        is_older.then_some(service.id)
-    });
-    BTreeSet::from_iter(outdated).into_iter().map(Change::OrderImage).collect()
+    let mut rolled_back = BTreeSet::new();
+    for volume in view.volumes() {
+        let Some(restore) = volume.stack_restore() else { continue };
+        if restore.name != stack {
+            continue;
+        }
+        for record in &volume.images {
+            let Some(service) = service_of(view, stack, &record.service) else { continue };
+            let image = service.spec.image();
+            // The volume records another image, which was ordered after the service's current one.
+            if !is_same_image(image, &record.image) && service.order_of(image) < record.order {
+                rolled_back.insert(service.id);
+            }
+        }
+    }
+    rolled_back.into_iter().map(Change::OrderImage).collect()
 }
 
 /// The spec that a service of a fork's source had at the time of the data.
@@ -143,7 +152,9 @@ pub(super) fn spec_at_fork(
 struct Moment<'v> {
     view: &'v Snapshot,
     stack: &'v str,
+    /// When the data was saved; `None` if that is unknown.
     taken_at: Option<Timestamp>,
+    /// The data is a restore point, taken while the tasks of a release waited for it.
     is_before_release: bool,
     /// The deployment that the data belongs to.
     target: Option<&'v Deployment>,
@@ -152,6 +163,7 @@ struct Moment<'v> {
 }
 
 impl<'v> Moment<'v> {
+    /// The moment of a restore. Fails if it names a revision that is no longer recorded.
     fn of(view: &'v Snapshot, restore: &'v StackRestore) -> Result<Self, DeployError> {
         let moment = Self::at(view, &restore.name, restore.revision, restore.taken_at);
         if let Some(revision) = restore.revision
@@ -163,6 +175,7 @@ impl<'v> Moment<'v> {
         Ok(Self { is_before_release: restore.is_before_release, ..moment })
     }
 
+    /// The moment of data that was saved under `revision` at `taken_at`. Either may be unknown.
     fn at(
         view: &'v Snapshot,
         stack: &'v str,
@@ -172,32 +185,38 @@ impl<'v> Moment<'v> {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
         let wanted = revision.map(|it| it.deployment);
         let target = all.iter().copied().find(|it| Some(it.id) == wanted);
-        let is_dated = target.is_some() || taken_at.is_some();
-        let number = target.map_or(0, |it| it.revision);
-        let next = all.into_iter().find(|it| is_dated && it.revision > number);
+        let next = match target {
+            Some(target) => all.into_iter().find(|later| later.revision > target.revision),
+            // No recorded deployment belongs to the data, so all count as later ones.
+            None if taken_at.is_some() => all.first().copied(),
+            // Nothing says where the data belongs.
+            None => None,
+        };
         Self { view, stack, taken_at, is_before_release: false, target, next }
     }
 
+    /// The rollback to this moment, for the services that exist now or existed then.
     fn resolve(&self) -> Resolved {
         let view = self.view;
         let stack = self.stack;
-        let recorded =
-            self.target.into_iter().flat_map(|it| &it.services).map(|it| it.name.as_str());
-        let present = services_of(view, stack).into_iter().filter(|(_, it)| !it.is_attached());
+        let earlier = |name: &str| earlier_spec(view, stack, name, self.spec(name));
         let mut specs = BTreeMap::new();
-        for name in present.map(|(name, _)| name).chain(recorded) {
-            specs.insert(name.to_owned(), earlier_spec(view, stack, name, self.spec(name)));
+        for (name, service) in services_of(view, stack) {
+            if !service.is_attached() {
+                specs.insert(name.to_owned(), earlier(name));
+            }
         }
-        let later = view.deployments_of(stack);
-        let later = Vec::from_iter(
-            later.filter(|it| self.target.is_some_and(|own| it.revision > own.revision)),
-        );
-        Resolved {
-            revision: self.target.map_or(0, |it| it.revision),
-            specs,
-            undone: later.iter().rev().flat_map(|it| it.versions.clone()).collect(),
-            restores_data: true,
+        let Some(target) = self.target else {
+            return Resolved { revision: 0, specs, undone: Vec::new(), restores_data: true };
+        };
+        for entry in &target.services {
+            specs.insert(entry.name.clone(), earlier(&entry.name));
         }
+        let deployments = view.deployments_of(stack);
+        let later = Vec::from_iter(deployments.filter(|other| other.revision > target.revision));
+        let undone =
+            later.iter().rev().flat_map(|deployment| deployment.versions.clone()).collect();
+        Resolved { revision: target.revision, specs, undone, restores_data: true }
     }
 
     /// The spec that a service had; `None` if it didn't exist.
@@ -206,13 +225,15 @@ impl<'v> Moment<'v> {
         if let Some(revision) = present.and_then(|it| self.own_update(it)) {
             return Some(&revision.spec);
         }
+        // No deployment has recorded the specs of that time, so the current one stays.
         let Some(target) = self.target else { return present.map(|it| &it.spec) };
         let (entry, status) = target.service(name)?;
-        match status.state {
-            RolloutState::RollingBack | RolloutState::RolledBack => entry.before.as_ref(),
-            _ if self.awaited_migration(entry) => entry.before.as_ref(),
-            _ => entry.spec.as_ref(),
+        let was_rolled_back =
+            matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
+        if was_rolled_back || self.awaited_migration(entry) {
+            return entry.before.as_ref();
         }
+        entry.spec.as_ref()
     }
 
     /// True if the target deployment changes the service, but its `depends_on` led to a migration that had
@@ -224,21 +245,22 @@ impl<'v> Moment<'v> {
             return false;
         }
         let mut seen = BTreeSet::new();
-        let mut open = vec![entry];
-        while let Some(next) = open.pop() {
-            for dependency in next.spec.iter().flat_map(|it| &it.depends_on) {
+        let mut to_visit = vec![entry];
+        while let Some(dependent) = to_visit.pop() {
+            for dependency in dependent.spec.iter().flat_map(|spec| &spec.depends_on) {
                 let Some((other, status)) = target.service(&dependency.service) else { continue };
-                let is_unfinished = match status.completed_at {
+                let was_unfinished = match status.completed_at {
                     Some(at) => target.meta.wall_time(at) > taken_at,
+                    // The deployment has changed it, and never saw it succeed.
                     None => {
                         other.action != DeployAction::Keep && status.state != RolloutState::Healthy
                     }
                 };
-                if dependency.condition == DependencyCondition::Completed && is_unfinished {
+                if dependency.condition == DependencyCondition::Completed && was_unfinished {
                     return true;
                 }
                 if seen.insert(&other.name) {
-                    open.push(other);
+                    to_visit.push(other);
                 }
             }
         }
@@ -248,13 +270,17 @@ impl<'v> Moment<'v> {
     /// The service's last change between the target deployment and the data, as by `swarm service update`.
     fn own_update(&self, service: &'v Service) -> Option<&'v Revision> {
         let taken_at = self.taken_at?;
-        let mut earlier = service.revisions.iter().rev().filter(|it| {
-            self.target.is_none_or(|target| it.index > target.meta.spec_version)
-                && self.next.is_none_or(|next| it.index < next.meta.spec_version)
-                && service.meta.wall_time(it.created_at) <= taken_at
+        let mut newest_first = service.revisions.iter().rev().filter(|revision| {
+            self.target.is_none_or(|target| revision.index > target.meta.spec_version)
+                && self.next.is_none_or(|next| revision.index < next.meta.spec_version)
+                && service.meta.wall_time(revision.created_at) <= taken_at
         });
-        let last = earlier.next()?;
-        if self.awaited_point(service, last, taken_at) { earlier.next() } else { Some(last) }
+        let last = newest_first.next()?;
+        // That update hadn't started a task, so the data belongs to the one before it.
+        if self.awaited_point(service, last, taken_at) {
+            return newest_first.next();
+        }
+        Some(last)
     }
 
     /// True for the update whose tasks were waiting for this restore point.
@@ -267,6 +293,7 @@ impl<'v> Moment<'v> {
             return false;
         }
         let delay = taken_at.since(service.meta.wall_time(revision.created_at));
+        // The update is too old to have caused this point, or of a kind that gets none.
         if delay >= MAX_POINT_DELAY || !is_release(service, revision) {
             return false;
         }
@@ -282,7 +309,9 @@ impl<'v> Moment<'v> {
     /// Warnings about specs that the revision's number doesn't describe.
     fn caveats(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if let Some(failed) = self.target.filter(|it| super::is_undone(it)) {
+        if let Some(failed) = self.target
+            && super::is_undone(failed)
+        {
             let number = failed.revision;
             warnings.push(format!(
                 "revision {number} had failed: the specs that its rollback left will run"
@@ -298,7 +327,9 @@ impl<'v> Moment<'v> {
             }));
         }
         for (name, service) in services_of(self.view, self.stack) {
-            if let Some(spec) = self.spec(name).filter(|it| self.is_in_doubt(service, it)) {
+            if let Some(spec) = self.spec(name)
+                && self.is_in_doubt(service, spec)
+            {
                 warnings.push(format!(
                     "the updates of service {name} around that time are no longer recorded: check that \
                      {} can read the data",
@@ -312,18 +343,26 @@ impl<'v> Moment<'v> {
     /// True if the service may have had another image than that of `spec`, in a revision that it has dropped.
     fn is_in_doubt(&self, service: &Service, spec: &ServiceSpec) -> bool {
         let Some(taken_at) = self.taken_at else { return false };
+        // A rollback starts no job, so its image doesn't matter.
+        if service.kind == ServiceKind::OneShot {
+            return false;
+        }
         let mut revisions = service.revisions.iter();
-        let later = revisions.find(|it| service.meta.wall_time(it.created_at) > taken_at);
-        let has_gap =
-            later.is_some_and(|it| it.number > 1 && service.revision(it.number - 1).is_none());
-        // The next deployment has recorded the spec that it found.
-        let entry = self.next.and_then(|it| it.service(&spec.annotations.name));
-        let found = entry.and_then(|(it, _)| it.before.as_ref().or(it.spec.as_ref()));
-        has_gap
-            && service.kind != ServiceKind::OneShot
-            && found.is_none_or(|it| it.image() != spec.image())
+        let first_after_data =
+            revisions.find(|revision| service.meta.wall_time(revision.created_at) > taken_at);
+        let Some(Revision { number, .. }) = first_after_data else { return false };
+        // The revision that was in force is the one before it, if there was any.
+        if *number <= 1 || service.revision(*number - 1).is_some() {
+            return false;
+        }
+        // The next deployment has recorded the spec that it found. The same image removes the doubt.
+        let Some(next) = self.next else { return true };
+        let Some((entry, _)) = next.service(&spec.annotations.name) else { return true };
+        let Some(found) = entry.before.as_ref().or(entry.spec.as_ref()) else { return true };
+        found.image() != spec.image()
     }
 
+    /// Marks the jobs whose work the data lacks, warns of each, and cancels their unfinished runs.
     fn mark_undone_jobs(&self, release: &mut Release<'_>) {
         let services = services_of(self.view, self.stack).into_iter();
         for (name, job) in services.filter(|(_, it)| it.kind == ServiceKind::OneShot) {
@@ -342,6 +381,7 @@ impl<'v> Moment<'v> {
         }
     }
 
+    /// Whether the data was saved without the result of the job's last run.
     fn lacks_work_of(&self, job: &Service) -> bool {
         let name = &job.spec.annotations.name;
         // The job was changed or run again after the data was saved.
@@ -380,10 +420,13 @@ pub(super) fn may_have_damaged_data(view: &Snapshot, deployment: &Deployment) ->
 /// Whether the stack's newest release has failed after it may have damaged data that has a restore point.
 pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> bool {
     let has_point = |volume: &Volume| {
-        volume.activity.release_point.as_ref().is_some_and(|it| {
-            let is_missing = matches!(it.warning, Some(OperationWarning::NoRestorePoint { .. }));
-            !is_missing && it.last >= deployment.meta.spec_version
-        })
+        let Some(point) = &volume.activity.release_point else { return false };
+        // The release went ahead without its restore point.
+        if matches!(point.warning, Some(OperationWarning::NoRestorePoint { .. })) {
+            return false;
+        }
+        // An older point belongs to an earlier release.
+        point.last >= deployment.meta.spec_version
     };
     is_failed_release(deployment)
         && may_have_damaged_data(view, deployment)
@@ -399,7 +442,9 @@ fn may_have_damaged(
     state: RolloutState,
 ) -> bool {
     let Some(service) = view.service_by_name(&entry.name) else { return false };
-    if state != RolloutState::Retained && keeps_image(view, entry, service).is_none() {
+    let has_written =
+        state == RolloutState::Retained || keeps_image(view, entry, service).is_some();
+    if !has_written {
         return false;
     }
     // A new version of a database may convert its files, even if it is healthy.

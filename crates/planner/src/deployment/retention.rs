@@ -27,8 +27,11 @@ pub fn revisions_in_history<'v>(
 ) -> Vec<&'v Deployment> {
     let Some(period) = history_period(view, stack) else { return Vec::new() };
     let mut all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
-    let first = all.iter().rposition(|it| it.meta.created_at.after(period).after(MARGIN) < now);
-    all.split_off(first.unwrap_or(0))
+    let is_before_period =
+        |deployment: &Deployment| deployment.meta.created_at.after(period).after(MARGIN) < now;
+    // The last deployment before the period was still the newest when the period began.
+    let first = all.iter().copied().rposition(is_before_period).unwrap_or(0);
+    all.split_off(first)
 }
 
 /// The deployments that make room for a new one. The newest completed one stays as a rollback target.
@@ -38,11 +41,14 @@ pub(super) fn expired<'v>(
     stack: &str,
     now: ClusterTime,
 ) -> Vec<&'v Deployment> {
-    let mut all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
-    let mut kept = revisions_in_history(view, stack, now);
-    kept.truncate(MAX_FOR_HISTORY);
-    kept.extend(all.iter().copied().rfind(|it| it.status.state == DeploymentState::Completed));
-    all.truncate((all.len() + 1).saturating_sub(REVISION_LIMIT));
-    all.retain(|it| kept.iter().all(|other| other.id != it.id));
-    all
+    let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+    let mut protected = revisions_in_history(view, stack, now);
+    protected.truncate(MAX_FOR_HISTORY);
+    let last_completed =
+        all.iter().copied().rfind(|it| it.status.state == DeploymentState::Completed);
+    protected.extend(last_completed);
+    // The new deployment counts toward the limit too.
+    let surplus = (all.len() + 1).saturating_sub(REVISION_LIMIT);
+    let is_protected = |deployment: &Deployment| protected.iter().any(|it| it.id == deployment.id);
+    all.into_iter().take(surplus).filter(|old| !is_protected(old)).collect()
 }

@@ -77,6 +77,7 @@ pub(crate) fn draft_rollback<'v>(
     draft_resolved(view, stack, resolved, progress_deadline, origin, ids, now)
 }
 
+/// Collects the changes that return each service to its spec in `target`. Jobs stay as they are.
 pub(super) fn draft_resolved<'v>(
     view: &'v Snapshot,
     stack: &'v str,
@@ -99,7 +100,8 @@ pub(super) fn draft_resolved<'v>(
                 None => earlier.spec.is_some().then(|| stays_removed(&name)),
             };
             // A restore has its own warning for a job that the next deploy runs again.
-            if !restores_data || earlier.spec.is_none() {
+            let restore_warns = restores_data && earlier.spec.is_some();
+            if !restore_warns {
                 release.objects.warnings.extend(warning);
             }
             continue;
@@ -111,8 +113,11 @@ pub(super) fn draft_resolved<'v>(
                 spec.task.force_update = present.spec.task.force_update.saturating_add(1);
             }
         }
-        let order = present.zip(spec.as_ref()).and_then(|(it, spec)| order_again(view, it, spec));
-        let Some(action) = action(spec.as_ref(), present, order.as_ref()) else { continue };
+        let image_order = match (present, &spec) {
+            (Some(present), Some(spec)) => order_again(view, present, spec),
+            _ => None,
+        };
+        let Some(action) = action(spec.as_ref(), present, image_order.as_ref()) else { continue };
         if action != DeployAction::Keep {
             release.changes.extend(write(view, spec.clone(), present, None, ids, now));
             let warning = spec.as_ref().and_then(|it| rollback_warning(view, it));
@@ -125,7 +130,7 @@ pub(super) fn draft_resolved<'v>(
             }
             release.objects.warnings.extend(unrecorded_return_warning(view, present, spec));
         }
-        release.changes.extend(order);
+        release.changes.extend(image_order);
         let entry = DeployedService {
             name,
             action,
@@ -204,6 +209,7 @@ pub(super) fn pause(
     let mut status = service.update_status()?.clone();
     match status.state {
         UpdateState::Updating => status.cause = Some(cause.clone()),
+        // An update that has paused by itself keeps its cause, and only gains the obstacle.
         UpdateState::Paused if obstacle.is_some() => {}
         _ => return None,
     }
@@ -214,6 +220,7 @@ pub(super) fn pause(
 
 /// A [`RollbackTarget`] in terms of services.
 pub(super) struct Resolved {
+    /// 0 if no recorded deployment has these specs.
     pub(super) revision: u64,
     pub(super) specs: BTreeMap<String, EarlierSpec>,
     /// The rotations by deployments since the target, newest first.
@@ -223,14 +230,15 @@ pub(super) struct Resolved {
 }
 
 impl Resolved {
+    /// Looks up the specs of `target` in the stack's deployments.
     fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, NoTarget> {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
-        let target = match target {
+        let deployment = match target {
             RollbackTarget::Specs(specs, undone) => {
                 return Ok(Self { revision: 0, specs, undone, restores_data: false });
             }
             RollbackTarget::Previous => previous::revision(&all)?,
-            RollbackTarget::Revision(revision) => Some(*completed_revision(&all, stack, revision)?),
+            RollbackTarget::Revision(revision) => Some(completed_revision(&all, stack, revision)?),
         };
         let Some(last) = all.last() else {
             return Err(NoTarget::NeverDeployed);
@@ -238,7 +246,7 @@ impl Resolved {
         let earlier = |name: &str, spec: Option<&ServiceSpec>| {
             (name.to_owned(), earlier_spec(view, stack, name, spec))
         };
-        let Some(target) = target else {
+        let Some(deployment) = deployment else {
             if last.is_first {
                 return Err(NoTarget::FirstDeploy);
             }
@@ -252,12 +260,16 @@ impl Resolved {
                 restores_data: false,
             });
         };
-        let newer = services_of(view, stack).into_keys().map(|name| earlier(name, None));
-        let specs = target.services.iter().map(|it| earlier(&it.name, it.spec.as_ref()));
-        let undone = all.iter().rev().take_while(|it| it.revision > target.revision);
-        let specs = newer.chain(specs).collect();
-        let undone = undone.flat_map(|it| it.versions.clone()).collect();
-        Ok(Self { revision: target.revision, specs, undone, restores_data: false })
+        // Each current service is removed, unless the target deployment has a spec for it.
+        let current_names = services_of(view, stack).into_keys();
+        let mut specs = BTreeMap::from_iter(current_names.map(|name| earlier(name, None)));
+        specs.extend(
+            deployment.services.iter().map(|entry| earlier(&entry.name, entry.spec.as_ref())),
+        );
+        let revision = deployment.revision;
+        let later = all.iter().rev().filter(|other| other.revision > revision);
+        let undone = later.flat_map(|other| other.versions.clone()).collect();
+        Ok(Self { revision, specs, undone, restores_data: false })
     }
 }
 
@@ -268,13 +280,15 @@ pub(super) fn earlier_spec(
     name: &str,
     spec: Option<&ServiceSpec>,
 ) -> EarlierSpec {
-    let keeps_scale =
-        newest(view, stack).and_then(|it| it.service(name)).is_some_and(|(entry, status)| {
-            let is_undone =
-                matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
-            let written = if is_undone { &entry.before } else { &entry.spec };
-            is_scaled_by_hand(entry, written.as_ref(), service_of(view, stack, name))
-        });
+    let Some((entry, status)) = newest(view, stack).and_then(|last| last.service(name)) else {
+        // No record says how many replicas were deployed, so the earlier number applies.
+        return EarlierSpec { spec: spec.cloned(), keeps_scale: false };
+    };
+    let last_written = match status.state {
+        RolloutState::RollingBack | RolloutState::RolledBack => entry.before.as_ref(),
+        _ => entry.spec.as_ref(),
+    };
+    let keeps_scale = is_scaled_by_hand(entry, last_written, service_of(view, stack, name));
     EarlierSpec { spec: spec.cloned(), keeps_scale }
 }
 
@@ -283,15 +297,15 @@ pub(super) fn earlier_spec(
 /// # Errors
 ///
 /// Why a rollback cannot return to that revision.
-fn completed_revision<'a, 'v>(
-    all: &'a [&'v Deployment],
+fn completed_revision<'v>(
+    all: &[&'v Deployment],
     stack: &str,
     revision: u64,
-) -> Result<&'a &'v Deployment, NoTarget> {
+) -> Result<&'v Deployment, NoTarget> {
     let stack = stack.to_owned();
-    match all.iter().find(|it| it.revision == revision) {
-        Some(it) if it.status.state == DeploymentState::Completed => Ok(it),
-        Some(it) => Err(NoTarget::Incomplete { stack, revision, state: it.status.state }),
+    match all.iter().copied().find(|deployment| deployment.revision == revision) {
+        Some(found) if found.status.state == DeploymentState::Completed => Ok(found),
+        Some(found) => Err(NoTarget::Incomplete { stack, revision, state: found.status.state }),
         None if all.last().is_some_and(|newest| newest.revision > revision) => {
             Err(NoTarget::Removed { stack, revision })
         }
@@ -315,10 +329,16 @@ fn is_one_shot(
     present: Option<&Service>,
     earlier: Option<&ServiceSpec>,
 ) -> bool {
+    // The service may be gone, and then only its last entry knows its kind.
     let entries = release.view.deployments_of(release.stack).filter_map(|it| it.service(name));
-    entries.last().is_some_and(|(entry, _)| entry.kind == ServiceKind::OneShot)
-        || present.is_some_and(|it| it.kind == ServiceKind::OneShot)
-        || earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
+    if entries.last().is_some_and(|(entry, _)| entry.kind == ServiceKind::OneShot) {
+        return true;
+    }
+    if present.is_some_and(|service| service.kind == ServiceKind::OneShot) {
+        return true;
+    }
+    // A job with a schedule doesn't run when its spec is written.
+    earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
 }
 
 /// Leaves a job in place, and cancels a run that an unfinished deployment has ordered. Returns a warning.
@@ -329,10 +349,11 @@ fn leave(
 ) -> Option<Notice> {
     let name = &job.spec.annotations.name;
     let slots = ServiceSlots::of(release.view, job);
-    let is_open = release.unfinished(name, Some(job)).is_some() && slots.ready() < slots.desired;
+    let has_pending_run =
+        release.unfinished(name, Some(job)).is_some() && slots.ready() < slots.desired;
     release.keep(job);
     if let Some((_, status)) = release.services.get_mut(name)
-        && is_open
+        && has_pending_run
     {
         status.state = RolloutState::Cancelled;
         status.is_irreversible = slots.any_fresh(Task::may_have_started);
@@ -398,11 +419,19 @@ pub(super) fn with_current_login(spec: ServiceSpec, present: &ServiceSpec) -> Se
 
 /// Avoids replacing running tasks that differ from `spec` only by a forced restart.
 fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
-    let previous = if spec.mode.is_job() { None } else { present.previous_spec() };
-    let previous = previous.map(|it| Service { spec: it.clone(), ..present.clone() });
-    let mut running = [Some(present), previous.as_ref()].into_iter().flatten();
-    if let Some(running) = running.find(|service| is_same_release(service, spec)) {
-        spec.task.force_update = running.spec.task.force_update;
+    if is_same_release(present, spec) {
+        spec.task.force_update = present.spec.task.force_update;
+        return;
+    }
+    // Another value would start a run.
+    if spec.mode.is_job() {
+        return;
+    }
+    // Tasks of the previous spec still run if the last update hasn't replaced them all.
+    let Some(previous) = present.previous_spec() else { return };
+    let before_update = Service { spec: previous.clone(), ..present.clone() };
+    if is_same_release(&before_update, spec) {
+        spec.task.force_update = previous.task.force_update;
     }
 }
 
@@ -419,22 +448,32 @@ fn write(
     let Some(spec) = spec else {
         return present.map(|service| Change::RemoveService(service.id)).into_iter().collect();
     };
-    let id = present.map_or_else(|| ids.draw(), |it| it.id);
+    let id = present.map_or_else(|| ids.draw(), |service| service.id);
     let is_job = spec.mode.is_job();
-    let change = match present {
-        Some(present) if present.spec == spec => None,
-        Some(_) => Some(Change::ReviseService(id, Box::new(spec), RevisionKind::Rollback)),
+    let mut changes = Vec::new();
+    match present {
+        // The service has the spec already, and only gets the status.
+        Some(present) if present.spec == spec => {}
+        Some(_) => changes.push(Change::ReviseService(id, Box::new(spec), RevisionKind::Rollback)),
         None => {
-            let deployments = view.deployments_of(spec.annotations.stack());
-            let records = deployments.filter_map(|it| it.service(&spec.annotations.name));
-            let deployer = records.last().map(|(it, _)| it.deployer.clone()).unwrap_or_default();
-            Some(Change::CreateService(Box::new(Service { deployer, ..Service::new(id, spec) })))
+            let deployer = last_deployer(view, &spec);
+            let service = Service { deployer, ..Service::new(id, spec) };
+            changes.push(Change::CreateService(Box::new(service)));
         }
-    };
-    let status = UpdateStatus {
-        cause: cause.cloned(),
-        ..UpdateStatus::new(UpdateState::RollbackStarted, now)
-    };
-    let status = (!is_job).then(|| Change::SetUpdateStatus(id, Box::new(status)));
-    change.into_iter().chain(status).collect()
+    }
+    if !is_job {
+        let status = UpdateStatus {
+            cause: cause.cloned(),
+            ..UpdateStatus::new(UpdateState::RollbackStarted, now)
+        };
+        changes.push(Change::SetUpdateStatus(id, Box::new(status)));
+    }
+    changes
+}
+
+/// The [`Service::deployer`] of a removed service, from the last deployment that lists it.
+fn last_deployer(view: &Snapshot, spec: &ServiceSpec) -> String {
+    let deployments = view.deployments_of(spec.annotations.stack());
+    let entries = deployments.filter_map(|deployment| deployment.service(&spec.annotations.name));
+    entries.last().map(|(entry, _)| entry.deployer.clone()).unwrap_or_default()
 }

@@ -23,15 +23,21 @@ pub(super) fn displaced<'d>(
     deployment: &'d Deployment,
     service: &Service,
 ) -> Option<&'d ServiceSpec> {
-    let name = &service.spec.annotations.name;
-    let pruned = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
-    pruned.filter_map(|it| it.before.as_ref()).find(|earlier| {
-        // The rollback of a rename removes the service, so a later answer could not keep its task.
-        let is_unanswered = newer_tasks(view, service, earlier).iter().any(|(task, volume)| {
-            let mut records = volume.images.iter();
-            task.status.has_process()
-                && records.any(|it| it.service == earlier.annotations.name && it.writer == *name)
-        });
-        is_unanswered || blocks_return(view, service, earlier).is_some()
+    let pruned = deployment.services.iter().filter(|entry| entry.action == DeployAction::Remove);
+    let mut pruned_specs = pruned.filter_map(|entry| entry.before.as_ref());
+    pruned_specs.find(|earlier| {
+        // The rollback of a rename removes the service, so it can't wait to learn whether a task wrote.
+        runs_on_volume_of(view, service, earlier) || blocks_return(view, service, earlier).is_some()
+    })
+}
+
+/// Whether a task of `successor` runs on a volume that it has taken over from the `pruned` service.
+fn runs_on_volume_of(view: &Snapshot, successor: &Service, pruned: &ServiceSpec) -> bool {
+    newer_tasks(view, successor, pruned).into_iter().any(|(task, volume)| {
+        task.status.has_process()
+            && volume.images.iter().any(|record| {
+                record.service == pruned.annotations.name
+                    && record.writer == successor.spec.annotations.name
+            })
     })
 }

@@ -7,9 +7,7 @@ use swarm_types::notice::Notice;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::RunState;
-use swarm_types::{
-    Change, ClusterTime, Deployment, Expect, Expected, ObjectId, Service, ServiceKind,
-};
+use swarm_types::{Change, ClusterTime, Expect, Expected, ObjectId, Service, ServiceKind};
 
 use super::deploy::is_revival;
 use super::jobs::no_migration_runs;
@@ -59,7 +57,9 @@ pub fn stop_stack(view: &Snapshot, stack: &str) -> Result<RunStatePlan, RunState
     let changes = Vec::from_iter(changes);
     let mut warnings = Vec::from_iter(unfinished_release(view, stack));
     warnings.extend(services.iter().filter_map(|it| interrupted_run(view, it)));
-    warnings.extend(view.after(&changes).iter().flat_map(|after| suspended_backups(view, after)));
+    if let Ok(after) = view.after(&changes) {
+        warnings.extend(suspended_backups(view, &after));
+    }
     Ok(RunStatePlan { expect, changes, warnings })
 }
 
@@ -130,25 +130,37 @@ fn members<'v>(view: &'v Snapshot, stack: &str) -> Result<Vec<&'v Service>, RunS
     Ok(all)
 }
 
+/// The warning for a stop during a release.
 fn unfinished_release(view: &Snapshot, stack: &str) -> Option<String> {
-    let is_release =
-        |it: &&Deployment| it.status.state == DeploymentState::Running && !it.is_rollback;
-    let revision = newest(view, stack).filter(is_release)?.revision;
+    let last = newest(view, stack)?;
+    if last.status.state != DeploymentState::Running || last.is_rollback {
+        return None;
+    }
+    let revision = last.revision;
     Some(format!(
         "revision {revision} has not completed, and is no longer rolled back if it fails; deploy it again \
          to check it"
     ))
 }
 
+/// The warning for a stop during a job's run.
 fn interrupted_run(view: &Snapshot, service: &Service) -> Option<String> {
     let name = &service.spec.annotations.name;
     let runs = view.tasks_of_service(&service.id).any(|it| it.wanted() && it.may_have_process());
     (service.job.is_some() && runs).then(|| format!("this stop interrupts the run of job {name}"))
 }
 
+/// A warning for each volume whose scheduled backups this stop suspends.
 fn suspended_backups(before: &Snapshot, after: &Snapshot) -> Vec<String> {
-    let scheduled = after.volumes().filter(|it| it.policy().schedule.is_some());
-    let suspended = scheduled.filter(|it| backup_hook::stop_fault(before, it).is_none());
-    let faults = suspended.filter_map(|it| backup_hook::stop_fault(after, it));
-    faults.map(|fault| format!("{fault}, so its backups wait until the start")).collect()
+    let mut warnings = Vec::new();
+    for volume in after.volumes().filter(|volume| volume.policy().schedule.is_some()) {
+        // An earlier stop has suspended them already.
+        if backup_hook::stop_fault(before, volume).is_some() {
+            continue;
+        }
+        if let Some(fault) = backup_hook::stop_fault(after, volume) {
+            warnings.push(format!("{fault}, so its backups wait until the start"));
+        }
+    }
+    warnings
 }

@@ -45,8 +45,9 @@ pub fn rotation<I: Copy + PartialEq>(
         let changes = if is_same { Vec::new() } else { vec![rename(present.id, wanted.clone())] };
         return Some(Rotation { next: Some(present.id), changes });
     }
-    let next = all.iter().find(|it| it.is_wanted && it.annotations.version_of() == Some(name));
-    let next = next.map(|it| it.id);
+    // An older version with the wanted data gets the name back.
+    let reusable = all.iter().find(|it| it.is_wanted && it.annotations.version_of() == Some(name));
+    let next = reusable.map(|version| version.id);
     let mut changes = vec![rename(present.id, older(present.annotations, all))];
     changes.extend(next.map(|id| rename(id, wanted.clone())));
     Some(Rotation { next, changes })
@@ -59,10 +60,11 @@ pub(crate) fn older<I>(present: &Annotations, all: &[Version<'_, I>]) -> Annotat
     let last = versions.filter_map(number).max().unwrap_or(0);
     let is_free =
         |name: &String| all.iter().all(|it| !it.annotations.name.eq_ignore_ascii_case(name));
+    // A user may have given an unrelated object the name with the next number.
     let mut names = (u64::from(last) + 1..).map(|number| {
-        let ending = format!(".v{number}");
-        let begin = present.name.chars().take(MAX_NAME_LEN - ending.len());
-        begin.collect::<String>() + &ending
+        let suffix = format!(".v{number}");
+        let stem = present.name.chars().take(MAX_NAME_LEN - suffix.len());
+        stem.collect::<String>() + &suffix
     });
     let mut older =
         Annotations { name: names.find(is_free).unwrap_or_default(), ..present.clone() };

@@ -33,6 +33,7 @@ pub fn release_stage(view: &Snapshot, deployment: &Deployment, now: Timestamp) -
             return ReleaseStage::Pending;
         }
         let tasks = Vec::from_iter(slots.all.iter().filter_map(|slot| slots.ready_task(slot)));
+        // The service wants no tasks, as when it is scaled to 0.
         if tasks.is_empty() {
             continue;
         }
@@ -56,10 +57,12 @@ fn is_checked(task: &Task) -> bool {
     task.has_health_check() || task.has_port_probe() || task.readiness_check().is_some()
 }
 
+/// Whether no route of the `services` waits for anything, such as its certificate.
 fn are_routed(view: &Snapshot, services: &[&Service], now: Timestamp) -> bool {
-    let is_own = |name: &str| services.iter().any(|it| it.spec.annotations.name == name);
-    !services.iter().any(|it| it.spec.is_routed())
-        || route_statuses(view, now)
-            .iter()
-            .all(|it| it.waits_for.is_none() || !is_own(&it.service_name))
+    if !services.iter().any(|service| service.spec.is_routed()) {
+        return true;
+    }
+    let is_own = |name: &str| services.iter().any(|service| service.spec.annotations.name == name);
+    let routes = route_statuses(view, now);
+    routes.iter().filter(|route| is_own(&route.service_name)).all(|route| route.waits_for.is_none())
 }

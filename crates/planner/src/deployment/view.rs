@@ -58,6 +58,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
     }
 }
 
+/// The revision to which a user can return after a release that failed and wasn't rolled back.
 fn undo_revision(view: &Snapshot, deployment: &Deployment) -> Option<u64> {
     match deployment.status.state {
         DeploymentState::Failed | DeploymentState::NotRolledBack if !deployment.is_rollback => {
@@ -67,22 +68,27 @@ fn undo_revision(view: &Snapshot, deployment: &Deployment) -> Option<u64> {
     }
 }
 
+/// The services that were changed, removed or added since the deployment completed.
 pub(super) fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
     if deployment.status.state != DeploymentState::Completed {
         return Vec::new();
     }
-    let mut present = services_of(view, deployment.stack());
+    let mut unmatched = services_of(view, deployment.stack());
     let mut drifted = Vec::new();
     for entry in &deployment.services {
         let Some(spec) = &entry.spec else { continue };
-        if !present.remove(entry.name.as_str()).is_some_and(|it| is_same_release(it, spec)) {
+        let present = unmatched.remove(entry.name.as_str());
+        let is_unchanged = present.is_some_and(|service| is_same_release(service, spec));
+        if !is_unchanged {
             drifted.push(entry.name.clone());
         }
     }
-    drifted.extend(present.into_keys().map(str::to_owned));
+    // The deployment has no spec for the remaining services, so they were added later.
+    drifted.extend(unmatched.into_keys().map(str::to_owned));
     drifted
 }
 
+/// The stack's stopped services. Only its newest deployment lists them.
 fn stopped_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
     if newest(view, deployment.stack()).is_none_or(|it| it.id != deployment.id) {
         return Vec::new();
@@ -91,6 +97,7 @@ fn stopped_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
     services.filter(|(_, it)| it.is_stopped()).map(|(name, _)| name.to_owned()).collect()
 }
 
+/// One service's row in the view: its recorded state, with its current tasks and what it waits for.
 fn service_view(
     view: &Snapshot,
     deployment: &Deployment,
@@ -109,16 +116,16 @@ fn service_view(
         }
         _ => None,
     };
-    let watch = status.watch.as_ref();
-    let is_watched = deployment.status.state == DeploymentState::Running
-        && watch.is_some_and(|it| it.rolled_out_at.is_some() && !it.has_ended);
-    let watching = is_watched.then(|| Fault::note("watching requests"));
-    let waits_for = obstacle.or(watching);
-    let of_task = health.as_ref().map(Health::warning);
-    let lagging = status.lagging_volumes.iter().cloned();
-    let lagging =
-        lagging.map(|volume| ProtectionFault::StandbyLacksMigration { volume }.with_advice());
-    let warnings = of_task.into_iter().chain(lagging).chain(watch.map(|it| it.warning.clone()));
+    let is_watching = deployment.status.state == DeploymentState::Running
+        && status
+            .watch
+            .as_ref()
+            .is_some_and(|watch| watch.rolled_out_at.is_some() && !watch.has_ended);
+    let waits_for = match obstacle {
+        Some(obstacle) => Some(obstacle),
+        None if is_watching => Some(Fault::note("watching requests")),
+        None => shortage(view, deployment, entry),
+    };
     ServiceView {
         name: entry.name.clone(),
         action: entry.action,
@@ -132,9 +139,24 @@ fn service_view(
         serving: slots.map_or(0, ServiceSlots::serving),
         ready: slots.map_or(0, ServiceSlots::ready),
         desired: slots.map_or(0, |it| it.desired),
-        waits_for: waits_for.or_else(|| shortage(view, deployment, entry)),
-        warning: Vec::from_iter(warnings.filter(|it| !it.is_empty())).join("; "),
+        waits_for,
+        warning: warning_line(health.as_ref().map(Health::warning), status),
     }
+}
+
+/// The warnings about a service's tasks, standby copies and requests in one line; empty without any.
+fn warning_line(of_tasks: Option<String>, status: &ServiceStatus) -> String {
+    let mut warnings = Vec::from_iter(of_tasks);
+    for volume in &status.lagging_volumes {
+        let fault = ProtectionFault::StandbyLacksMigration { volume: volume.clone() };
+        warnings.push(fault.with_advice());
+    }
+    if let Some(watch) = &status.watch {
+        warnings.push(watch.warning.clone());
+    }
+    // The tasks and the watch give an empty text if they have no warning.
+    warnings.retain(|warning| !warning.is_empty());
+    warnings.join("; ")
 }
 
 /// Why a service lacks tasks, although the deployment has completed and is still the newest of its stack.
@@ -157,6 +179,7 @@ fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -
     gap.obstacle.fault()
 }
 
+/// Whether the service has lost all its tasks since the deployment completed.
 fn is_down(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> bool {
     let service = service_of(view, deployment.stack(), &entry.name);
     shortage(view, deployment, entry).is_some()

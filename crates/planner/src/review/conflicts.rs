@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::DataEffect;
-use swarm_types::route::{HostName, Route};
+use swarm_types::route::HostName;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
@@ -65,7 +65,8 @@ pub(crate) struct Review {
     pub(crate) after: Snapshot,
 }
 
-/// Reviews the new networks and the changed services.
+/// Reviews the new networks and the changed services, then the routes that close, the data that stays
+/// behind and the added writers.
 pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Review, Refusal> {
     let unmounted = left_behind::of_changed_services(effect);
     let by_mounts = unmounted.iter().filter(|left| !left.is_of_image);
@@ -82,17 +83,19 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
         review.record("network", &spec.annotations.name, hosts::check_network(effect.before, spec));
     }
     for (old, new) in effect.services() {
-        let known = review.conflicts.len();
-        if let Some(removal) =
-            crate::stack_removal::in_progress(effect.before, new.spec.annotations.stack())
+        let earlier_conflicts = review.conflicts.len();
+        let annotations = &new.spec.annotations;
+        if let Some(removal) = crate::stack_removal::in_progress(effect.before, annotations.stack())
         {
             let refusal = SpecConflict::StackRemoved(removal);
-            review.record("service", &new.spec.annotations.name, Err::<Notices, _>(refusal));
+            review.record("service", &annotations.name, Err::<Notices, _>(refusal));
         }
         review.service(effect, old, new, policy)?;
         review.note_opened_routes(effect, new);
+        // A scale-down is never refused, so this service's conflicts become warnings.
         if old.is_some_and(|old| is_scaled_down(old, &new.spec)) {
-            review.warnings.extend(review.conflicts.drain(known..).map(|it| it.reason.to_string()));
+            let own_conflicts = review.conflicts.drain(earlier_conflicts..);
+            review.warnings.extend(own_conflicts.map(|conflict| conflict.reason.to_string()));
         }
     }
     review.kept_services(effect)?;
@@ -101,21 +104,28 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
     }
     let undefined = left_behind::of_undefined_services(effect);
     let recreated = left_behind::of_recreated_services(effect);
-    for it in unmounted.into_iter().chain(undefined).chain(recreated) {
-        review.warnings.push(it.warning);
-        review.left_behind.extend(it.effects);
+    for left in unmounted.into_iter().chain(undefined).chain(recreated) {
+        review.warnings.push(left.warning);
+        review.left_behind.extend(left.effects);
     }
-    for it in writers::added(effect, &review.after, &review.changes) {
-        let is_refused = it.is_same_program && !policy.allow_second_writer;
-        let checked = if is_refused { Err(it.refusal()) } else { Ok(vec![it.warning()]) };
-        review.record("service", &it.service, checked);
-        review.hazard =
-            Some(Conflict { object: format!("service {}", it.service), reason: it.fact().into() });
-    }
+    review.added_writers(effect, policy);
     Ok(review)
 }
 
 impl Review {
+    /// Refuses a second instance of a program on the same data, and warns of any other added writer.
+    fn added_writers(&mut self, effect: &Effect<'_>, policy: &ConflictPolicy) {
+        for writer in writers::added(effect, &self.after, &self.changes) {
+            let is_refused = writer.is_same_program && !policy.allow_second_writer;
+            let checked =
+                if is_refused { Err(writer.refusal()) } else { Ok(vec![writer.warning()]) };
+            self.record("service", &writer.service, checked);
+            let object = format!("service {}", writer.service);
+            self.hazard = Some(Conflict { object, reason: writer.fact().into() });
+        }
+    }
+
+    /// Records a warning and a hazard if the service's routes admit more clients than before.
     fn note_opened_routes(&mut self, effect: &Effect<'_>, new: &Service) {
         let Some(old) = effect.before.service(&new.id) else { return };
         if !route_auth::opens_routes(&old.spec, &new.spec) {
@@ -133,6 +143,7 @@ impl Review {
         });
     }
 
+    /// Runs the checks of one changed spec, and declares its volumes. `old` is `None` for a new service.
     fn service(
         &mut self,
         effect: &Effect<'_>,
@@ -189,13 +200,16 @@ impl Review {
         Ok(())
     }
 
+    /// Records the review of one service's volumes, and applies its changes to `after`.
     fn volumes(
         &mut self,
         name: &str,
         volumes: Result<VolumeReview, VolumeRefusal>,
     ) -> Result<(), Refusal> {
         // The scope and the node of a volume depend on all services that mount it.
-        if let Some(volumes) = volumes.as_ref().ok().filter(|it| !it.changes.is_empty()) {
+        if let Ok(volumes) = &volumes
+            && !volumes.changes.is_empty()
+        {
             self.after = self.after.after(&volumes.changes)?;
             self.changes.extend_from_slice(&volumes.changes);
         }
@@ -203,6 +217,7 @@ impl Review {
         Ok(())
     }
 
+    /// Records the result of one check of an object: its warnings, or its conflict.
     fn record(
         &mut self,
         kind: &str,
@@ -247,7 +262,8 @@ fn check_cluster_ports(
             }
             _ => continue,
         };
-        if old.is_none_or(|old| !old.endpoint.ports.contains(port)) {
+        let was_published = old.is_some_and(|old| old.endpoint.ports.contains(port));
+        if !was_published {
             return Err(conflict);
         }
     }
@@ -279,20 +295,27 @@ fn check_issuer(
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), SpecConflict> {
-    if !spec.is_routed() || view.cluster().is_none_or(|it| !it.spec.https.acme_email.is_empty()) {
+    if !spec.is_routed() {
         return Ok(());
     }
-    let certified = view.routes().filter(|(_, route)| route.certificate.is_some());
-    let certified: Vec<HostName> = certified.map(|(_, route)| route.host).collect();
-    let known = old.map(ServiceSpec::routes).unwrap_or_default();
-    let lacks_issuer =
-        |it: &Route| !it.host.is_internal() && !certified.contains(&it.host) && !known.contains(it);
-    let Some(Route { host, .. }) = spec.routes().into_iter().find(lacks_issuer) else {
+    let Some(cluster) = view.cluster() else { return Ok(()) };
+    let uses_acme = !cluster.spec.https.acme_email.is_empty();
+    if uses_acme {
         return Ok(());
-    };
-    Err(SpecConflict::NoIssuer { host })
+    }
+    let with_certificate = view.routes().filter(|(_, route)| route.certificate.is_some());
+    let certified_hosts: Vec<HostName> = with_certificate.map(|(_, route)| route.host).collect();
+    let old_routes = old.map(ServiceSpec::routes).unwrap_or_default();
+    for route in spec.routes() {
+        let gets_certificate = route.host.is_internal() || certified_hosts.contains(&route.host);
+        if !gets_certificate && !old_routes.contains(&route) {
+            return Err(SpecConflict::NoIssuer { host: route.host });
+        }
+    }
+    Ok(())
 }
 
+/// The warnings about a spec. Those that follow from the spec alone are left out if `old` had them too.
 pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Notices {
     let known = old.map(spec_warnings).unwrap_or_default();
     let mut warnings = Notices::default();
@@ -314,16 +337,13 @@ fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
         return Vec::new();
     }
     let is_fixed = |port: &&PortConfig| port.mode == PublishMode::Host && port.published != 0;
-    let port = spec.endpoint.ports.iter().find(is_fixed);
-    let warning = port.map(|port| {
-        format!(
-            "port {}/{} can have one task per node: where no other node takes the new task, the old one \
-             stops first, despite the order start-first",
-            port.published,
-            port.protocol.as_str()
-        )
-    });
-    warning.into_iter().collect()
+    let Some(port) = spec.endpoint.ports.iter().find(is_fixed) else { return Vec::new() };
+    vec![format!(
+        "port {}/{} can have one task per node: where no other node takes the new task, the old one \
+         stops first, despite the order start-first",
+        port.published,
+        port.protocol.as_str()
+    )]
 }
 
 /// Refuses a route for which the proxy would have no port. If the image is unknown, the node checks
@@ -333,8 +353,8 @@ fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(),
     if old.is_some_and(|old| old.image() == spec.image() && port(old) == port(spec)) {
         return Ok(());
     }
-    let route = spec.annotations.fields.routes.first();
-    let Some((route, image)) = route.zip(spec.image_metadata()) else { return Ok(()) };
+    let Some(route) = spec.annotations.fields.routes.first() else { return Ok(()) };
+    let Some(image) = spec.image_metadata() else { return Ok(()) };
     match route.port_among(&image.ports) {
         Ok(_) => Ok(()),
         Err(fault) => {

@@ -35,7 +35,7 @@ pub(super) struct PathChange<'s> {
 }
 
 impl<'s> PathChange<'s> {
-    /// For an update from the spec `old`.
+    /// The path change that an update from the spec `old` causes, if any.
     pub(super) fn of_update(
         view: &'s Snapshot,
         old: &ServiceSpec,
@@ -48,6 +48,7 @@ impl<'s> PathChange<'s> {
             return None;
         }
         let mut new_paths = image.unmounted(new.spec.task.container()?);
+        // A path that the old image declared too is not new.
         new_paths.retain(|path| old_paths.iter().all(|it| it != path));
         if new_paths.is_empty() {
             return None;
@@ -62,13 +63,14 @@ impl<'s> PathChange<'s> {
             data.retain(|it| now.contains(it));
         }
         // If the old image has declared its data paths, other mounts are the user's own business.
-        let (declared, others): (Vec<_>, Vec<_>) =
-            data.into_iter().partition(|it| old_paths.iter().any(|path| is_nested(it, path)));
-        if declared.is_empty() {
-            return Self::of_unknown_layout(new, image, others, new_paths);
+        let is_at_old_path =
+            |mounted: &Mounted| old_paths.iter().any(|path| is_nested(mounted, path));
+        if !data.iter().any(is_at_old_path) {
+            return Self::of_unknown_layout(new, image, data, new_paths);
         }
-        let mut abandoned = declared;
-        abandoned.retain(|mounted| !is_in_use(mounted, image, &new_paths));
+        let is_abandoned =
+            |mounted: &Mounted| is_at_old_path(mounted) && !is_in_use(mounted, image, &new_paths);
+        let abandoned = data.into_iter().filter(is_abandoned).collect();
         Self::new(new, abandoned, new_paths)
     }
 
@@ -88,10 +90,12 @@ impl<'s> PathChange<'s> {
             Vec::from_iter(own.map(|record| record.image.clone()))
         };
         let mut data = written(now, spec);
-        data.retain(|it| {
-            // Not the short name: `bitnami/redis` keeps its data elsewhere than `redis`.
-            let is_other_layout = |old: &String| repository(old) != repository(spec.image());
-            former_images(it).iter().any(|old| has_compose_rules || is_other_layout(old))
+        // Not the short name: `bitnami/redis` keeps its data elsewhere than `redis`.
+        let is_other_layout = |old: &String| repository(old) != repository(spec.image());
+        // Only data that this service has written before counts. Without Compose's rules a missing volume
+        // proves nothing, so an image from another repository must have written it.
+        data.retain(|mounted| {
+            former_images(mounted).iter().any(|old| has_compose_rules || is_other_layout(old))
         });
         // The same image has the same paths, so the user has removed the missing volume.
         if spec.task.container().is_some_and(ContainerSpec::is_pinned)

@@ -73,6 +73,7 @@ impl<'v> Effect<'v> {
     }
 }
 
+/// Whether `spec` differs from `stored` only by having fewer replicas.
 pub(crate) fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
     use swarm_types::spec::service::ServiceMode::Replicated;
     let Replicated { replicas: old } = stored.mode else { return false };

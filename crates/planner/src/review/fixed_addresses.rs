@@ -6,20 +6,23 @@ use swarm_types::spec::service::ServiceSpec;
 
 use super::refusal::SpecConflict;
 
-/// `view` has the new specs of all services of the request, so a service can take the address that another
-/// one gives up.
+/// Checks the fixed addresses of `new`. `view` has the new specs of all services of the request, so a
+/// service can take the address that another one gives up.
 pub(super) fn check(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     new: &Service,
 ) -> Result<(), SpecConflict> {
-    for fixed @ (network, address) in new.spec.task.fixed_addresses() {
-        let Some(network) = view.network(&network) else { continue };
+    for (network_id, address) in new.spec.task.fixed_addresses() {
+        let Some(network) = view.network(&network_id) else { continue };
         let name = &network.spec.annotations.name;
         if network.spec.is_macvlan() && !new.spec.has_one_task() {
             return Err(SpecConflict::MacvlanReplicas { address, network: name.to_owned() });
         }
-        let asks = |spec: &ServiceSpec| spec.task.fixed_addresses().any(|it| it == fixed);
+        let asks = |spec: &ServiceSpec| {
+            spec.task.fixed_addresses().any(|fixed| fixed == (network_id, address))
+        };
+        // The service has the address already.
         if old.is_some_and(asks) {
             continue;
         }

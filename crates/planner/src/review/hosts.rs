@@ -27,31 +27,34 @@ pub(super) fn check_ports(
     spec: &ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> Result<(), SpecConflict> {
-    let is_first = !stored.is_some_and(ServiceSpec::is_routed);
-    if let Some(conflict) = proxy_conflict(snapshot, spec).filter(|it| it.is_everywhere && is_first)
+    let was_routed = stored.is_some_and(ServiceSpec::is_routed);
+    if !was_routed
+        && let Some(conflict) = proxy_conflict(snapshot, spec)
+        && conflict.is_everywhere
     {
         return Err(SpecConflict::ProxyPorts { why: conflict.message });
     }
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
-    let mut ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
-    ports.try_for_each(|port| {
+    for port in spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress) {
         let protocol = port.protocol;
         let number = port.published;
-        let same = |old: &PortConfig| {
-            (old.protocol, old.published, old.mode) == (protocol, number, port.mode)
+        let is_same = |old: &PortConfig| {
+            old.protocol == protocol && old.published == number && old.mode == port.mode
         };
-        let listens = |node: &Node| node.description.host.listens(protocol, number);
-        let Some(nodes) = names(snapshot, listens) else { return Ok(()) };
-        if stored_ports.iter().any(same) {
-            return Ok(());
+        if stored_ports.iter().any(is_same) {
+            continue;
         }
-        Err(SpecConflict::PortInUse {
-            number,
-            protocol: protocol.as_str(),
-            nodes,
-            if_down: unless_gone(snapshot, listens),
-        })
-    })
+        let listens = |node: &Node| node.description.host.listens(protocol, number);
+        if let Some(nodes) = names(snapshot, listens) {
+            return Err(SpecConflict::PortInUse {
+                number,
+                protocol: protocol.as_str(),
+                nodes,
+                if_down: unless_gone(snapshot, listens),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Warns at the first route about nodes on which the proxy will not get its ports.
@@ -66,7 +69,8 @@ struct ProxyConflict {
     is_everywhere: bool,
 }
 
-/// `None` unless the spec has the first route of the cluster.
+/// The lowest port of the proxy that its nodes already use. `None` if they use none, or if the spec doesn't
+/// have the cluster's first route.
 fn proxy_conflict(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<ProxyConflict> {
     if !spec.is_routed() || snapshot.proxy().is_some() {
         return None;
@@ -75,15 +79,15 @@ fn proxy_conflict(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<ProxyConfli
         PROXY_PORTS.into_iter().find(|port| node.description.host.listens(Protocol::Tcp, *port))
     };
     let candidates = snapshot.nodes().filter(|node| is_for_proxy(snapshot, node));
-    let used: Vec<Option<u16>> = candidates.map(|node| used_port(node)).collect();
-    let port = *used.iter().flatten().min()?;
+    let used_per_node: Vec<Option<u16>> = candidates.map(|node| used_port(node)).collect();
+    let port = *used_per_node.iter().flatten().min()?;
     let holds = |node: &Node| used_port(node) == Some(port) && is_for_proxy(snapshot, node);
     let nodes = names(snapshot, holds)?;
     let message = format!(
         "the proxy needs port {port}, which a process or container of {nodes} uses: stop that, \
          or select other nodes with `swarm update --proxy-constraint`"
     );
-    Some(ProxyConflict { message, is_everywhere: used.iter().all(Option::is_some) })
+    Some(ProxyConflict { message, is_everywhere: used_per_node.iter().all(Option::is_some) })
 }
 
 fn is_for_proxy(snapshot: &Snapshot, node: &Node) -> bool {
@@ -98,13 +102,11 @@ pub(super) fn firewalls(snapshot: &Snapshot, spec: &ServiceSpec) -> Vec<String> 
     let drops = |node: &Node| {
         node.status.state == NodeState::Ready && node.description.host.drops_forwarded
     };
-    let warning = names(snapshot, drops).map(|nodes| {
-        format!(
-            "published ports may not answer: the firewall of {nodes} drops the packets of tasks; \
-             `swarm node ls` shows the commands that open it"
-        )
-    });
-    warning.into_iter().collect()
+    let Some(nodes) = names(snapshot, drops) else { return Vec::new() };
+    vec![format!(
+        "published ports may not answer: the firewall of {nodes} drops the packets of tasks; \
+         `swarm node ls` shows the commands that open it"
+    )]
 }
 
 /// Warns about nodes that cannot encrypt, if the network is encrypted.
@@ -131,22 +133,22 @@ fn check_subnets(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>,
     let mut warnings = Vec::new();
     for config in configs {
         let IpNetwork::V4(subnet) = config.subnet else { continue };
-        let overlaps = |used: &[Ipv4Network]| used.iter().any(|one| one.overlaps(subnet));
-        let avoids = |node: &Node| overlaps(&used(node, &pools).avoided);
-        if let Some(nodes) = names(snapshot, avoids) {
+        let overlaps = |others: &[Ipv4Network]| others.iter().any(|other| other.overlaps(subnet));
+        let uses_subnet = |node: &Node| overlaps(&used(node, &pools).avoided);
+        if let Some(nodes) = names(snapshot, uses_subnet) {
             return Err(SpecConflict::SubnetInUse {
                 subnet,
                 nodes,
-                if_down: unless_gone(snapshot, avoids),
+                if_down: unless_gone(snapshot, uses_subnet),
             });
         }
-        let wide = names(snapshot, |node| overlaps(&used(node, &pools).wide));
-        warnings.extend(wide.map(|nodes| {
-            format!(
+        let has_wide_route = |node: &Node| overlaps(&used(node, &pools).wide);
+        if let Some(nodes) = names(snapshot, has_wide_route) {
+            warnings.push(format!(
                 "subnet {subnet} is part of a wide route of {nodes}: tasks do not reach other \
                  hosts there"
-            )
-        }));
+            ));
+        }
     }
     Ok(warnings)
 }
@@ -155,10 +157,11 @@ fn check_subnets(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>,
 fn used(node: &Node, pools: &[Ipv4Network]) -> HostSubnets {
     let mut used = node.description.host.subnets_beside(pools);
     let own = [node.status.addr.parse().ok(), node.description.data_path_addr];
-    used.avoided.extend(own.into_iter().flatten().filter_map(|addr| match addr {
-        IpAddr::V4(addr) => Some(Ipv4Network::from(addr)),
-        IpAddr::V6(_) => None,
-    }));
+    for addr in own.into_iter().flatten() {
+        if let IpAddr::V4(addr) = addr {
+            used.avoided.push(Ipv4Network::from(addr));
+        }
+    }
     used
 }
 

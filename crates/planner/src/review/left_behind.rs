@@ -89,6 +89,7 @@ impl Update<'_> {
         !self.keeps(mounted) && !self.only_reads(mounted) && !self.bundles(mounted)
     }
 
+    /// Whether the new spec has the same data at the same path.
     fn keeps(&self, mounted: &Mounted) -> bool {
         // A slot keeps its anonymous volumes, but without a mount only the image can ask for them.
         let loses_mount = has_mount(self.old, mounted) && !has_mount(&self.new.spec, mounted);
@@ -143,6 +144,7 @@ impl Update<'_> {
         if is_unmounted && is_taken_over(self.effect, self.new.id, &left.data) {
             return None;
         }
+        // The same data may still be mounted there, but with another subpath.
         let successor =
             self.now.iter().find(|new| new.data == left.data && new.target == left.target);
         let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
@@ -182,69 +184,96 @@ fn is_taken_over(effect: &Effect<'_>, from: ServiceId, data: &Data) -> bool {
 /// The data of pruned services, and of left-over ones that a new service probably replaces.
 pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let view = effect.before;
-    let mut undefined: Vec<&Service> = effect.left_over();
-    let created = effect.services().filter(|(old, _)| old.is_none());
-    let created = Vec::from_iter(created.map(|(_, new)| new));
-    undefined.retain(|old| created.iter().any(|new| Likeness::of(old, new).is_some()));
-    undefined.extend(effect.events.iter().filter_map(|event| match event {
-        Event::Removed(Object::Service(service)) if !is_one_off(service) => Some(&**service),
-        _ => None,
-    }));
+    let undefined = undefined_services(effect);
     if undefined.is_empty() {
         return Vec::new();
     }
-    let entries = effect.files.iter().flat_map(|it| &it.entries);
-    let staying = entries.filter_map(|it| effect.after.service_by_name(&it.name));
-    let staying = staying.filter(|it| undefined.iter().all(|old| old.id != it.id));
-    let now = staying.flat_map(|it| mounted(view, it.id, &it.spec, slots(&it.spec)));
-    let now = BTreeSet::from_iter(now.map(|it| it.data));
-    let is_used = |data: &Data, old: ServiceId| match data {
-        _ if now.contains(data) => true,
-        Data::Volume(name) => users_of(&effect.after, name, 1).iter().any(|it| it.id != old),
-        _ => false,
-    };
+    let mut still_mounted = BTreeSet::new();
+    for entry in effect.files.iter().flat_map(|files| &files.entries) {
+        let Some(service) = effect.after.service_by_name(&entry.name) else { continue };
+        if undefined.iter().any(|old| old.id == service.id) {
+            continue;
+        }
+        let all = mounted(view, service.id, &service.spec, slots(&service.spec));
+        still_mounted.extend(all.into_iter().map(|mount| mount.data));
+    }
     let mut found = Vec::new();
     for old in undefined {
-        let left =
-            stored(view, old.id, &old.spec).into_iter().filter(|it| !is_used(&it.data, old.id));
-        found.extend(
-            left.map(|it| left_data(&old.spec, &it, "is not in this release, and had it", false)),
-        );
+        for left in stored(view, old.id, &old.spec) {
+            if still_mounted.contains(&left.data) {
+                continue;
+            }
+            // Another service uses the volume, possibly outside the stack.
+            if let Data::Volume(name) = &left.data
+                && users_of(&effect.after, name, 1).iter().any(|user| user.id != old.id)
+            {
+                continue;
+            }
+            found.push(left_data(&old.spec, &left, "is not in this release, and had it", false));
+        }
     }
     found
 }
 
+/// The left-over services that resemble a new one, followed by the removed services.
+fn undefined_services<'e>(effect: &'e Effect<'_>) -> Vec<&'e Service> {
+    let mut undefined = Vec::new();
+    let created = effect.services().filter(|(old, _)| old.is_none());
+    let created = Vec::from_iter(created.map(|(_, new)| new));
+    for old in effect.left_over() {
+        if created.iter().any(|new| Likeness::of(old, new).is_some()) {
+            undefined.push(old);
+        }
+    }
+    for event in &effect.events {
+        if let Event::Removed(Object::Service(service)) = event
+            && !is_one_off(service)
+        {
+            undefined.push(&**service);
+        }
+    }
+    undefined
+}
+
 /// The data that the new services of a deploy had before they were removed, as by `swarm down`.
 pub(super) fn of_recreated_services(effect: &Effect<'_>) -> Vec<LeftData> {
-    let created = effect.services().filter(|(old, _)| old.is_none() && effect.files.is_some());
+    // The request is no deployment.
+    if effect.files.is_none() {
+        return Vec::new();
+    }
+    let view = effect.before;
     let mut found = Vec::new();
-    for (_, service) in created {
-        let view = effect.before;
+    for (_, service) in effect.services().filter(|(old, _)| old.is_none()) {
         let moved = moved_mounts(view, service);
-        if moved.is_empty() {
-            found.extend(PathChange::of_recreated(view, service).map(|it| it.describe(view)));
+        if !moved.is_empty() {
+            found.extend(moved);
+        } else if let Some(path_change) = PathChange::of_recreated(view, service) {
+            found.push(path_change.describe(view));
         }
-        found.extend(moved);
-        let annotations = &service.spec.annotations;
         for data in former_data(effect, service) {
-            let advice = match &data {
-                Data::Volume(name) | Data::Unmanaged(name) => format!(
-                    " ({}); if you don't need it, run `swarm volume rm {name}`",
-                    how_to_mount(name, annotations.stack())
-                ),
-                Data::Path(_) => String::new(),
-            };
-            let service = annotations.name.clone();
-            let warning = format!(
-                "the data in {data} stays behind: service {service} had it before it was removed; to \
-                 keep using that data, mount it again{advice}"
-            );
-            let kind = DataEffectKind::LeftBehind;
-            let effects = vec![DataEffect { kind, service, data: data.to_string() }];
-            found.push(LeftData { effects, warning, is_of_image: false });
+            found.push(unmounted_former_data(&service.spec, &data));
         }
     }
     found
+}
+
+/// Data that a service had before its removal, and that its new `spec` doesn't mount.
+fn unmounted_former_data(spec: &ServiceSpec, data: &Data) -> LeftData {
+    let advice = match data {
+        Data::Volume(name) | Data::Unmanaged(name) => format!(
+            " ({}); if you don't need it, run `swarm volume rm {name}`",
+            how_to_mount(name, spec.annotations.stack())
+        ),
+        Data::Path(_) => String::new(),
+    };
+    let service = spec.annotations.name.clone();
+    let warning = format!(
+        "the data in {data} stays behind: service {service} had it before it was removed; to \
+         keep using that data, mount it again{advice}"
+    );
+    let kind = DataEffectKind::LeftBehind;
+    let effects = vec![DataEffect { kind, service, data: data.to_string() }];
+    LeftData { effects, warning, is_of_image: false }
 }
 
 /// The data that a service of this name last mounted at a path at which it no longer does.
@@ -255,16 +284,19 @@ fn moved_mounts(view: &Snapshot, service: &Service) -> Vec<LeftData> {
     let declares = |path: &Path| declared.iter().any(|it| Path::new(it) == path);
     let mut found = Vec::new();
     for new in &now {
-        let Some((image, targets)) = last_mount(view, spec, &new.data) else { continue };
-        let is_kept =
-            |path: &&PathBuf| now.iter().any(|it| it.data == new.data && it.target == **path);
+        let Some((old_image, old_targets)) = last_mount(view, spec, &new.data) else { continue };
         // The service had the data at this path before.
-        if targets.contains(&new.target) {
+        if old_targets.contains(&new.target) {
             continue;
         }
-        let Some(from) = targets.iter().find(|path| !is_kept(path)) else { continue };
+        let is_kept = |path: &PathBuf| {
+            now.iter().any(|mount| mount.data == new.data && mount.target == *path)
+        };
+        // If the data is still at all its old paths, this mount is only an additional one.
+        let Some(from) = old_targets.iter().find(|path| !is_kept(path)) else { continue };
+        // The user has moved the mount to the `VOLUME` of another image, as in an upgrade.
         let follows_image =
-            !is_same_image(image, spec.image()) && declares(&new.target) && !declares(from);
+            !is_same_image(old_image, spec.image()) && declares(&new.target) && !declares(from);
         if !follows_image {
             let left = Mounted { target: from.clone(), ..new.clone() };
             found.push(moved_data(spec, &left, &new.target, &now));
@@ -344,6 +376,8 @@ fn finds_its_data(view: &Snapshot, service: &Service, former_folders: &[&HostFol
         && folders.iter().all(|new| former_folders.iter().any(|old| old.overlaps(new)))
 }
 
+/// Data that the service with the spec `old` no longer mounts, with advice on how to get it back. `cause`
+/// completes "service NAME ... at PATH".
 fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> LeftData {
     let data = &left.data;
     let service = &old.annotations.name;
@@ -397,9 +431,10 @@ fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mount
     );
     let effect = |kind, data: String| DataEffect { kind, service: service.clone(), data };
     let mut effects = vec![effect(DataEffectKind::LeftBehind, data.to_string())];
-    let fills_path = |it: &Mounted| {
-        it.target.starts_with(&left.target)
-            || it.data != *data && left.target.starts_with(&it.target)
+    let fills_path = |mount: &Mounted| {
+        let is_at_or_below = mount.target.starts_with(&left.target);
+        let is_other_data_above = mount.data != *data && left.target.starts_with(&mount.target);
+        is_at_or_below || is_other_data_above
     };
     if !now.iter().any(fills_path) {
         effects.push(effect(DataEffectKind::StartsEmpty, format!("{from} in {service}")));
@@ -409,16 +444,18 @@ fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mount
 
 /// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.
 pub(super) fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<Mounted> {
-    let written = mounts(spec).iter().filter(|it| !it.read_only).filter_map(Data::untracked);
-    let written = BTreeSet::from_iter(written);
+    let writable = mounts(spec).iter().filter(|mount| !mount.read_only);
+    let written_untracked = BTreeSet::from_iter(writable.filter_map(Data::untracked));
     let mut all = mounted(view, id, spec, slots(spec));
-    all.retain(|it| match &it.data {
+    all.retain(|mount| match &mount.data {
+        // A volume that was never created has no data.
         Data::Volume(name) => view.volume_by_name(name).is_some(),
-        data => written.contains(data),
+        untracked => written_untracked.contains(untracked),
     });
     all
 }
 
+/// All data that the tasks of `spec` mount in that many [`slots`]: volumes, host paths and foreign storage.
 pub(super) fn mounted(
     view: &Snapshot,
     id: ServiceId,

@@ -13,6 +13,7 @@ pub(crate) fn check_rollback(effect: &Effect<'_>, deployment: &Deployment) -> Re
     let after = &effect.after;
     let user = before.user(&id);
     let mut rights = user.map(|it| it.rights.clone()).unwrap_or_default();
+    // The user could deploy this stack when the deployment began, and that much still counts.
     rights.role = rights.role.max(Role::Deployer);
     if let Stacks::Only(stacks) = &mut rights.stacks {
         stacks.insert(deployment.stack().to_owned());

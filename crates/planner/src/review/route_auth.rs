@@ -17,12 +17,14 @@ pub fn closed_routes<'s>(
     after.services_with_login().filter_map(move |service| {
         let why = after.route_auth(&service.spec).err()?;
         let old = before.service(&service.id).map(|it| &it.spec);
+        // The routes were already closed for the same reason.
         if old.and_then(|it| before.route_auth(it).err()).as_ref() == Some(&why) {
             return None;
         }
         let name = service.spec.annotations.name.as_str();
         let is_refused = match why {
             RouteFault::InvalidUsers { .. } => true,
+            // If this spec is unchanged, the request changes the auth service, which must stay possible.
             RouteFault::AuthForeign { .. } => old != Some(&service.spec),
             _ => false,
         };
@@ -51,10 +53,13 @@ pub(crate) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     if after.allow.is_empty() {
         return true;
     }
-    after.allow.iter().any(|range| {
-        let mut allowed = before.allow.iter();
-        !allowed.any(|old| old.contains(range.network()) && old.prefix() <= range.prefix())
-    })
+    let were_all_allowed = after.allow.iter().all(|range| {
+        before
+            .allow
+            .iter()
+            .any(|old| old.contains(range.network()) && old.prefix() <= range.prefix())
+    });
+    !were_all_allowed
 }
 
 #[cfg(test)]

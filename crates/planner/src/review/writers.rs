@@ -78,24 +78,29 @@ fn second_instances(
 ) -> Vec<SecondWriter> {
     let earlier = Instances::new(effect.before);
     let instances = Instances::new(after);
-    let of_specs = effect.services().flat_map(|(_, new)| instances.added(&earlier, new));
+    let mut clashes = Vec::new();
+    for (_, new) in effect.services() {
+        clashes.extend(instances.added(&earlier, new));
+    }
     // A new label also applies to the other services that mount the volume.
-    let volumes = volume_changes.iter().filter_map(|change| match change {
-        Change::SetVolumeLabels(id, _) | Change::SetVolumeScope { volume: id, .. } => {
-            after.volume(id)
+    for change in volume_changes {
+        if let Change::SetVolumeLabels(id, _) | Change::SetVolumeScope { volume: id, .. } = change
+            && let Some(volume) = after.volume(id)
+        {
+            clashes.extend(instances.added_on(&earlier, volume.name()));
         }
-        _ => None,
-    });
-    of_specs
-        .chain(volumes.flat_map(|it| instances.added_on(&earlier, it.name())))
-        .map(|clash| SecondWriter {
+    }
+    let mut found = Vec::new();
+    for clash in clashes {
+        found.push(SecondWriter {
             service: clash.service.spec.annotations.name.clone(),
             writers: clash.writers(),
             advice: clash.advice(after),
             data: clash.data,
             is_same_program: true,
-        })
-        .collect()
+        });
+    }
+    found
 }
 
 /// Services that begin to write beside others, or do so again.
@@ -107,14 +112,18 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
         let had_stopped = stored.is_some_and(|it| has_stopped_writing(effect.before, it));
         // A service that runs again joins all of its data anew.
         let runs_again = had_stopped && !is_finished(after, new);
-        let known = match old {
+        let written_before = match old {
             Some(old) if !runs_again => written(after, new.id, old),
             _ => BTreeMap::new(),
         };
         let has_peers = !new.spec.annotations.stack().is_empty() || is_one_off(new);
         stacks.insert(new.spec.annotations.stack());
         for data in written(after, new.id, &new.spec).into_keys() {
-            if !known.contains_key(&data) && (has_peers || matches!(data, Data::Volume(_))) {
+            if written_before.contains_key(&data) {
+                continue;
+            }
+            // Unrelated services often share storage that Swarm doesn't own.
+            if has_peers || matches!(data, Data::Volume(_)) {
                 joined.entry(data).or_default().insert(new.id);
             }
         }
@@ -158,6 +167,7 @@ pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<Secon
         let joined = &BTreeSet::from([new.id]);
         for data in written(after, new.id, &new.spec).keys() {
             let writers = index.among(&candidates, data);
+            // A repair job writes beside the service, or a plain container does.
             if writers.len() > 1 || container_host(after, data).is_some() {
                 found.extend(Case { effect, after, data, joined }.judge(writers));
             }
@@ -189,6 +199,7 @@ struct Case<'a> {
 }
 
 impl Case<'_> {
+    /// The most serious finding about the services that join `writers`; `None` if all of them may write.
     fn judge(&self, mut writers: Vec<&Service>) -> Option<SecondWriter> {
         let view = self.after;
         let data = self.data;
@@ -206,13 +217,15 @@ impl Case<'_> {
         // `swarm run --like` is how a user repairs the files of a server that has given up.
         let is_repair = writers.iter().filter(|it| is_added(it)).all(|it| is_one_off(it));
         let has_stopped = if is_repair { is_finished } else { has_stopped_writing };
-        writers.retain(|it| is_added(it) || !has_stopped(view, it));
-        let findings = writers.iter().filter(|it| is_added(it)).filter_map(|&new| {
+        // An earlier writer that has stopped is no rival.
+        writers.retain(|writer| is_added(writer) || !has_stopped(view, writer));
+        let mut findings = Vec::new();
+        for new in writers.iter().copied().filter(|writer| is_added(writer)) {
             let rivals = if is_owned { writers.clone() } else { on_foreign_storage(new, &writers) };
-            self.finding(new, &rivals)
-        });
+            findings.extend(self.finding(new, &rivals));
+        }
         // A refusal comes before a warning.
-        findings.min_by_key(|it| !it.is_same_program)
+        findings.into_iter().min_by_key(|finding| !finding.is_same_program)
     }
 
     /// The finding about `new`; `None` if it writes alone, or if the files declare all `rivals`.
@@ -221,6 +234,7 @@ impl Case<'_> {
         if self.is_allowed(rivals) {
             return None;
         }
+        // Both cases mean that the same program would run twice.
         let way_out = self.left_over(rivals).or_else(|| self.same_command(new, rivals));
         // The job of `swarm run --like` can't be labeled, so the advice names the service beside it.
         let labeled = if is_one_off(new) {
@@ -243,9 +257,11 @@ impl Case<'_> {
 
     /// Whether one set of files declares all writers.
     fn is_allowed(&self, writers: &[&Service]) -> bool {
+        // A plain container writes to the data, and no files declare those.
         if container_host(self.after, self.data).is_some() {
             return false;
         }
+        // Outside a deployment, the declarations of the earlier ones count.
         let Some(files) = &self.effect.files else {
             return is_declared(self.after, self.data, writers);
         };
@@ -254,7 +270,7 @@ impl Case<'_> {
         })
     }
 
-    /// A service begins to write to the data of a left-over service, as after a rename.
+    /// The advice if one of the `rivals` is a left-over service, as after a rename.
     fn left_over(&self, rivals: &[&Service]) -> Option<String> {
         let left = self.effect.left_over();
         let other = rivals.iter().find(|it| left.iter().any(|left| left.id == it.id))?;
@@ -262,16 +278,19 @@ impl Case<'_> {
         Some(format!("add --prune to remove {name} first, which is not in the files"))
     }
 
-    /// `swarm run --like` repeats the command of a service that has a task, or that comes back.
+    /// The advice if a job of `swarm run --like` and a server would run the same command. `new` may be either.
     fn same_command(&self, new: &Service, rivals: &[&Service]) -> Option<String> {
+        // `new` is a server that comes back while such a job runs.
         let old = self.effect.before.service(&new.id);
-        let is_server = |job: &Service| repeats(job, new) || old.is_some_and(|it| repeats(job, it));
-        if let Some(job) = rivals.iter().find(|it| is_server(it)) {
+        let repeats_new =
+            |job: &Service| repeats(job, new) || old.is_some_and(|old| repeats(job, old));
+        if let Some(job) = rivals.iter().find(|rival| repeats_new(rival)) {
             let name = &job.spec.annotations.name;
             return Some(format!(
                 "{name} runs the same command, so first wait for its end or run `swarm service rm {name}`"
             ));
         }
+        // `new` is the job, and the server still has a task.
         let has_task =
             |id| self.after.tasks_of_service(&id).any(|it| !it.status.state.is_terminal());
         let server = rivals.iter().find(|it| repeats(new, it) && has_task(it.id))?;

@@ -102,13 +102,15 @@ impl Rollback<'_> {
         present: Option<&Service>,
         state: RolloutState,
     ) -> RolloutState {
+        // The failed release has created the job.
         if present.is_some() && entry.before.is_none() {
             self.notices.push(stays_behind(&entry.name));
         }
         // A service that is not awaited counts as healthy while it runs.
         let runs =
             present.is_some_and(|job| ServiceSlots::of(self.release.view, job).serving() > 0);
-        if state == RolloutState::Healthy && !runs { state } else { RolloutState::Cancelled }
+        let has_completed = state == RolloutState::Healthy && !runs;
+        if has_completed { RolloutState::Healthy } else { RolloutState::Cancelled }
     }
 
     /// Gives a service its earlier spec, or removes it if it had none.
