@@ -27,13 +27,14 @@ pub(crate) fn is_automatic(volume: &Volume) -> bool {
 /// An automatic volume without the label takes the smallest value among its services' other volumes. It needs
 /// no lease of its own, because those volumes give one to the same tasks.
 pub(crate) fn accepted_loss(view: &Snapshot, volume: &Volume) -> Option<Duration> {
-    let own = volume.policy().auto_failover;
-    if own.is_some() || !is_automatic(volume) {
-        return own;
+    if let Some(own) = volume.policy().auto_failover {
+        return Some(own);
     }
-    let users = users_of(view, volume.name(), volume.slot);
-    let mounts =
-        users.into_iter().flat_map(|it| Mounter::of_service(it).in_slot(view, volume.slot));
+    if !is_automatic(volume) {
+        return None;
+    }
+    let users = users_of(view, volume.name(), volume.slot).into_iter();
+    let mounts = users.flat_map(|user| Mounter::of_service(user).in_slot(view, volume.slot));
     mounts.filter_map(|mount| view.volume_by_name(&mount.name)?.policy().auto_failover).min()
 }
 
@@ -60,8 +61,9 @@ impl Ephemeral {
                 continue;
             }
             let first_slot = if mounter.is_global { 0 } else { 1 };
-            let kept = mounter.planned_in(view, first_slot);
-            paths.retain(|path| kept.iter().all(|it| it.target != *path));
+            // A path that gets a tracked volume keeps its data.
+            let tracked = mounter.planned_in(view, first_slot);
+            paths.retain(|path| !tracked.iter().any(|mount| mount.target == *path));
             let name = &service.spec.annotations.name;
             all.extend(paths.into_iter().map(|it| Self { service: name.clone(), path: it.into() }));
         }
@@ -106,7 +108,8 @@ pub fn export_warnings(view: &Snapshot, volume: &Volume) -> Vec<String> {
             continue;
         }
         let mounts = Mounter::of_service(service).in_slot(view, volume.slot);
-        if mounts.iter().all(|it| it.name != name || it.read_only) {
+        let is_writer = mounts.iter().any(|mount| mount.name == name && !mount.read_only);
+        if !is_writer {
             continue;
         }
         for other in mounts.iter().filter(|it| it.is_anonymous && it.name != name) {

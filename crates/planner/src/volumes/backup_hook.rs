@@ -17,7 +17,7 @@ fn hosts<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Service> {
         return Vec::new();
     }
     let mut users = users_of(view, volume.name(), volume.slot);
-    users.retain(|it| policy.may_run_command_in(&it.spec.annotations) && !it.is_attached());
+    users.retain(|user| policy.may_run_command_in(&user.spec.annotations) && !user.is_attached());
     users
 }
 
@@ -48,6 +48,7 @@ fn is_returning(view: &Snapshot, service: &Service) -> bool {
         return false;
     }
     let tasks = || view.tasks_of_service(&service.id);
-    let mut new = tasks().filter(|task| task.meta.created_at >= service.started_at);
-    new.all(|task| task.verdict.is_pending()) && !tasks().any(|task| serves(view, task))
+    let mut since_start = tasks().filter(|task| task.meta.created_at >= service.started_at);
+    let is_undecided = since_start.all(|task| task.verdict.is_pending());
+    is_undecided && !tasks().any(|task| serves(view, task))
 }

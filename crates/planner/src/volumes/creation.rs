@@ -24,13 +24,12 @@ pub(crate) fn initial_scope<'s>(
 ) -> VolumeScope {
     let name = &mount.name;
     let reported = || view.nodes_reporting(name).filter_map(|node| node.volume(name));
-    let of_users = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
-    let mut same = of_users.filter(|it| it.name == *name);
+    let mut user_mounts = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(name, slot));
     let chosen = mount
         .fields
         .scope
-        .or_else(|| same.find_map(|it| it.fields.scope))
-        .or_else(|| reported().find_map(|it| it.scope));
+        .or_else(|| user_mounts.find_map(|other| other.fields.scope))
+        .or_else(|| reported().find_map(|copy| copy.scope));
     // A label on a mount or on an existing copy decides.
     if let Some(scope) = chosen {
         return scope;
@@ -55,7 +54,8 @@ pub(crate) fn initial_scope<'s>(
     VolumeScope::Single
 }
 
-/// The volume for a mount of a task.
+/// The record for the untracked volume behind a task's `mount`. Other services that mount the volume also
+/// have a say in its labels, scope and stack.
 pub(crate) fn new_volume(
     view: &Snapshot,
     id: VolumeId,
@@ -63,43 +63,51 @@ pub(crate) fn new_volume(
     slot: u64,
     mount: &TrackedMount,
 ) -> Volume {
-    let users = users_of(view, &mount.name, slot);
-    let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
-    let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
-    let same: Vec<TrackedMount> = all_mounts.collect();
-    let of_others = same.iter().flat_map(|it| declared_labels(&it.labels));
-    // A service that mounts the anonymous volume of another one may start first.
-    let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
-    let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
+    let services = users_of(view, &mount.name, slot);
+    let users = services.iter().map(|service| (Mounter::of_service(service), &service.spec));
+    let user_mounts: Vec<TrackedMount> =
+        users.clone().flat_map(|(user, _)| user.mounts_of(&mount.name, slot)).collect();
+    let all_mounts = || std::iter::once(mount).chain(&user_mounts);
+
+    // Where labels differ, those of the task's own mount win.
+    let user_labels = user_mounts.iter().flat_map(|other| declared_labels(&other.labels));
+    let mut labels: BTreeMap<String, String> = user_labels.chain(mount.labels.clone()).collect();
     let declared = declared_labels(&labels);
+    labels.remove(SCOPE_LABEL);
+    let annotations = Annotations::of(Kind::Volume, mount.name.clone(), labels);
+
     // No spec names the volume of an image.
     let scope = if mounter.is_global && mount.is_anonymous {
         VolumeScope::PerNode
     } else {
         initial_scope(view, mount, users, slot)
     };
+
     // Pre-existing data is bound at once. Otherwise the removal of its node would lead to an empty start.
     let suitable = |node: &Node| constraint::met(&mounter.task.placement.constraints, node);
-    let holder = discover(view, &mount.name, None, suitable).ok().flatten();
-    let node = if scope == VolumeScope::Single { holder.map(|node| node.id) } else { None };
-    let stack = mounter.annotations.stack();
-    let is_claimed =
-        mount.is_anonymous || std::iter::once(mount).chain(&same).any(|it| claims(it, stack));
+    let (node, copy) = match discover(view, &mount.name, None, suitable) {
+        Ok(Some(holder)) if scope == VolumeScope::Single => {
+            (Some(holder.id), CurrentCopy::Adopted(mount.name.clone()))
+        }
+        _ => (None, CurrentCopy::Initial),
+    };
+
     // An external volume existed before the stack, so it stays outside, as an imported one does.
-    let stack = if is_claimed || !exists_outside(view, &mount.name, stack) { stack } else { "" };
-    labels.remove(SCOPE_LABEL);
-    let annotations = Annotations::of(Kind::Volume, mount.name.clone(), labels);
+    let task_stack = mounter.annotations.stack();
+    let is_claimed = mount.is_anonymous || all_mounts().any(|each| claims(each, task_stack));
+    let is_external = !is_claimed && exists_outside(view, &mount.name, task_stack);
+    let stack = if is_external { "" } else { task_stack };
+
+    // A service that mounts the anonymous volume of another one may start first.
+    let anonymous = all_mounts().find(|each| each.is_anonymous);
+    let anonymous_path = anonymous.map(|each| each.target.clone()).unwrap_or_default();
     Volume {
         declared,
         scope,
         slot,
-        anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),
+        anonymous_path,
         node,
-        copy: if node.is_some() {
-            CurrentCopy::Adopted(mount.name.clone())
-        } else {
-            CurrentCopy::Initial
-        },
+        copy,
         ..blank_volume(id, annotations, stack)
     }
 }

@@ -78,7 +78,7 @@ impl Declarer<'_> {
         let own_stack = new.annotations.stack();
         let mounts = mounts_of(volume, id, new);
         let is_claimed = mounts.iter().any(|mount| claims(mount, own_stack))
-            || is_automatic(volume, view, id, new);
+            || claims_automatic(volume, view, id, new);
         // The service has nothing to do with this volume.
         if mounts.is_empty() && !is_claimed {
             return None;
@@ -107,6 +107,7 @@ impl Declarer<'_> {
         Some(Declaration { volume, stack: stack.to_owned(), labels })
     }
 
+    /// Whether this request may give the volume to `stack`, which doesn't have it yet.
     fn may_adopt(self, view: &Snapshot, volume: &Volume, stack: &str) -> bool {
         if !self.is_admin || stack.is_empty() || volume.stack == stack {
             return false;
@@ -132,15 +133,14 @@ impl Declaration<'_> {
     pub(super) fn changes(self, view: &Snapshot) -> Result<Vec<Change>, VolumeRefusal> {
         let volume = self.volume;
         let name = volume.name();
-        if self.stack != volume.stack
-            && let Some(restore) = view.restore_in_progress(&volume.stack)
-        {
+        let changes_stack = self.stack != volume.stack;
+        if changes_stack && let Some(restore) = view.restore_in_progress(&volume.stack) {
             return Err(VolumeRefusal::StackIsRestored { volume: name.to_owned(), why: restore });
         }
         let mut labels = volume.annotations.labels.clone();
         apply_difference(&mut labels, &volume.declared, &self.labels);
         labels.remove(SCOPE_LABEL);
-        if self.stack != volume.stack {
+        if changes_stack {
             labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.clone());
         }
         let mut changes = Vec::new();
@@ -155,8 +155,8 @@ impl Declaration<'_> {
                 volume: name.to_owned(),
                 why,
             })?;
-            let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
-            changes.push(Change::SetVolumeLabels(volume.id, labels));
+            let annotations = Annotations::of(Kind::Volume, name.to_owned(), labels);
+            changes.push(Change::SetVolumeLabels(volume.id, annotations));
         }
         changes.push(Change::DeclareVolume {
             volume: volume.id,
@@ -186,13 +186,14 @@ pub(super) fn kept_labels(
             continue;
         }
         let declaration = declarations.iter().find(|it| it.volume.id == volume.id);
-        let declared = declaration.map_or(&volume.declared, |it| &it.labels);
-        // What the spec claims: its labels, and none of those that the old spec had beyond them.
-        let mut shown = declared.clone();
+        let in_force = declaration.map_or(&volume.declared, |changed| &changed.labels);
+        // The user expects the new spec's labels, and none of those that only the old spec had.
+        let old_labels = labels_of(&mounts_of(volume, id, old));
         let new_labels = labels_of(&mounts);
-        apply_difference(&mut shown, &labels_of(&mounts_of(volume, id, old)), &new_labels);
-        shown.extend(new_labels);
-        if shown != *declared {
+        let mut expected = in_force.clone();
+        apply_difference(&mut expected, &old_labels, &new_labels);
+        expected.extend(new_labels);
+        if expected != *in_force {
             notices.push(Notice::about(volume.name(), |name| {
                 format!("volume {name} keeps its labels: to change them, use `swarm volume update`")
             }));
@@ -211,10 +212,15 @@ fn has_left(volume: &Volume, stack: &str) -> bool {
     !stack.is_empty() && volume.former_stacks.iter().any(|former| former == stack)
 }
 
-/// Whether the volume is named after the service, for an anonymous mount or a `VOLUME` of its image.
-fn is_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> bool {
+/// Whether the volume is outside the service's stack, although it is named after the service, for an anonymous
+/// mount or a `VOLUME` of its image.
+fn claims_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> bool {
     let name = volume.name();
-    if !name.starts_with(&spec.annotations.name) || volume.stack == spec.annotations.stack() {
+    if !name.starts_with(&spec.annotations.name) {
+        return false;
+    }
+    // The stack has it already.
+    if volume.stack == spec.annotations.stack() {
         return false;
     }
     let mounter = Mounter::of_spec(id, spec);
@@ -222,6 +228,7 @@ fn is_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &ServiceS
     mounts.any(|mount| mount.is_anonymous && mount.name == name)
 }
 
+/// The spec's mounts of the volume, in any of its [`slots`].
 fn mounts_of(volume: &Volume, id: ServiceId, spec: &ServiceSpec) -> Vec<TrackedMount> {
     let mounter = Mounter::of_spec(id, spec);
     slots(volume).flat_map(|slot| mounter.mounts_of(volume.name(), slot)).collect()

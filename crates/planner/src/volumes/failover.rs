@@ -100,16 +100,19 @@ pub(crate) fn awaited_tasks(
     all
 }
 
+/// Whether a failover of the volume has ended within the last [`RETRY`].
 pub(super) fn has_just_switched(volume: &Volume, now: ClusterTime) -> bool {
     volume.activity.outcome(Failover).is_some_and(|it| now.since(it.ended_at) < RETRY)
 }
 
+/// The number of the service's tasks that may run on the node.
 pub(super) fn placed_tasks(view: &Snapshot, service: &Service, node: NodeId) -> u64 {
     view.tasks_of_service(&service.id).filter(|it| it.node == Some(node) && it.may_run()).count()
         as u64
 }
 
-/// Why a volume with the label does not fail over.
+/// Why a volume with the label does not fail over: a condition of [`assess`] isn't met, its failover is stuck,
+/// or the last attempt has failed.
 pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Option<FailoverFault> {
     let allowed = match assess(view, volume, now) {
         Ok(allowed) => allowed,
@@ -125,7 +128,8 @@ pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Opt
     Some(FailoverFault::AttemptFailed { cause: Box::new(fault.clone()) })
 }
 
-/// A node that is not down counts as lost at `now`.
+/// Checks all conditions for an automatic failover of the volume's group, and says when it may start. A node
+/// that is not down counts as lost at `now`.
 pub(super) fn assess<'v>(
     view: &'v Snapshot,
     volume: &'v Volume,
@@ -134,14 +138,7 @@ pub(super) fn assess<'v>(
     if view.is_drill() || view.unreported_nodes().next().is_some() {
         return Err(FailoverFault::ClusterRestored);
     }
-    let source = match locate(view, volume, |_| true) {
-        // A dying disk can take the pool first, and the node later.
-        Err(VolumeFault::PoolUnavailable { .. }) => {
-            volume.node.and_then(|id| view.node(&id)).map(AsRef::as_ref)
-        }
-        located => located.ok().flatten(),
-    };
-    let source = source.ok_or(FailoverFault::NoCurrentCopy)?;
+    let source = source_node(view, volume).ok_or(FailoverFault::NoCurrentCopy)?;
     if source.status.host_stops || source.status.stopped_at.is_some() {
         return Err(FailoverFault::CleanShutdown { node: hostname(source).to_owned() });
     }
@@ -150,11 +147,14 @@ pub(super) fn assess<'v>(
         return Err(FailoverFault::Unused);
     }
     let max_loss = accepted_loss(view, &group, source)?;
+
     let standby = volume.activity.standby.as_ref().ok_or(FailoverFault::NoStandbyYet)?;
     if let Some(problem) = standby_problem(view, volume) {
         return Err(problem);
     }
     check_target(view, &group, standby.node)?;
+
+    // The old tasks may write until their lease ends, so the loss is counted up to then.
     let down_at = source.status.down_at.unwrap_or_else(|| now.after(detection_time(view)));
     let lease_ends_at = down_at.after(longest_lease(view, &group, source)?).after(FENCE_MARGIN);
     let age = lease_ends_at.since(standby.taken_at);
@@ -164,15 +164,31 @@ pub(super) fn assess<'v>(
             accepted: max_loss,
         });
     }
-    let returns = group.volumes.iter().filter_map(|it| it.activity.quorum_returned_at);
-    let mut starts_at =
-        returns.map(|at| at.after(QUORUM_DELAY)).fold(lease_ends_at, ClusterTime::max);
+
+    let mut starts_at = lease_ends_at;
+    for member in &group.volumes {
+        // After an outage of the quorum, the source may still be booting.
+        if let Some(returned_at) = member.activity.quorum_returned_at {
+            starts_at = starts_at.max(returned_at.after(QUORUM_DELAY));
+        }
+    }
     match failed_attempt(volume, source) {
+        // A cancelled failover isn't tried again in the same outage.
         Some((_, OperationFault::Cancelled)) => return Err(OperationFault::Cancelled.into()),
-        Some((at, _)) => starts_at = starts_at.max(at.after(RETRY)),
+        Some((failed_at, _)) => starts_at = starts_at.max(failed_at.after(RETRY)),
         None => {}
     }
     Ok(Allowed { volumes: group.volumes, source, standby, lease_ends_at, starts_at })
+}
+
+/// The node with the volume's current copy, also if its pool is unavailable.
+fn source_node<'v>(view: &'v Snapshot, volume: &Volume) -> Option<&'v Node> {
+    match locate(view, volume, |_| true) {
+        Ok(node) => node,
+        // A dying disk can take the pool first, and the node later.
+        Err(VolumeFault::PoolUnavailable { .. }) => view.node(&volume.node?).map(AsRef::as_ref),
+        Err(_) => None,
+    }
 }
 
 /// A failover reverts the whole group, so the smallest accepted loss applies.
@@ -195,6 +211,7 @@ fn accepted_loss(
     Ok(least)
 }
 
+/// The longest lease among the tasks on the group's volumes, or the default lease if there is no such task.
 /// Fails if a writer has no lease.
 fn longest_lease(
     view: &Snapshot,
@@ -260,9 +277,13 @@ pub(crate) fn warnings(
 ) -> Notices {
     let mut all = Notices::default();
     all.extend(missing_second_node(view, name, policy).map(|it| it.with_advice()));
-    let Some((max_loss, interval)) = policy.auto_failover.zip(policy.standby) else { return all };
+    let Some(max_loss) = policy.auto_failover else { return all };
+    let Some(interval) = policy.standby else { return all };
+
+    // The label gives the tasks a lease, unless their spec sets its own.
     let implied = VolumeLease::duration_for(heartbeat_period(view));
-    let lease = users.iter().filter_map(|it| it.task.lease(Some(implied))).max().unwrap_or(implied);
+    let leases = users.iter().filter_map(|spec| spec.task.lease(Some(implied)));
+    let lease = leases.max().unwrap_or(implied);
     let when = if view.is_single_host() { "with a second node, " } else { "" };
     all.push(Notice::about(name, |name| format!(
         "{when}volume {name} fails over automatically, and may then lose {} of writes: its tasks \
@@ -270,12 +291,19 @@ pub(crate) fn warnings(
         format_duration(max_loss),
         format_duration(lease)
     )));
-    let unlabeled = group.iter().filter(|it| it.0 != name && it.1.auto_failover.is_none());
-    let blockers = unlabeled
-        .map(|it| FailoverFault::MemberUnlabeled { volume: it.0.to_owned() })
-        .chain(few_managers(view));
-    let at_risk = |cause| ProtectionFault::FailoverAtRisk { volume: name.to_owned(), cause };
-    all.extend(blockers.map(Box::new).map(at_risk).map(|it| it.with_advice()));
+
+    let at_risk = |cause: FailoverFault| {
+        let cause = Box::new(cause);
+        ProtectionFault::FailoverAtRisk { volume: name.to_owned(), cause }.with_advice()
+    };
+    for &(member, member_policy) in group {
+        if member != name && member_policy.auto_failover.is_none() {
+            all.push(at_risk(FailoverFault::MemberUnlabeled { volume: member.to_owned() }));
+        }
+    }
+    all.extend(few_managers(view).map(at_risk));
+
+    // The worst case: the node is lost just before the next round.
     let age = interval
         .saturating_add(lease)
         .saturating_add(detection_time(view))

@@ -53,22 +53,27 @@ impl fmt::Display for Home<'_> {
 impl<'v> Home<'v> {
     /// The service's own tie, or else that of a folder that it shares, or else the node of its last task.
     pub(crate) fn of(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<Self> {
-        let mut ties = view.folder_ties(user.stack).iter();
-        let own = ties.find(|it| it.service == user.service && user.is_held_by(it));
-        let allowed = || shared_ties(view, user).find(|it| is_allowed(view, user, it));
-        // Services with constraints for different nodes, such as members of etcd, each have their own folder.
-        let left = || shared_ties(view, user).find(|it| !is_in_use(view, user, it));
-        match own.or_else(allowed).or_else(left) {
-            Some(tie) => Self::new(user, view.tied_node(tie), &tie.hostname, &tie.folders),
-            None if user.needs_tie => Self::new(user, Some(last_node(view, user)?), "", &[]),
-            None => None,
+        if let Some(tie) = binding_tie(view, user) {
+            return Self::new(user, view.tied_node(tie), &tie.hostname, &tie.folders);
         }
+        // Such a service only follows existing ties.
+        if !user.needs_tie {
+            return None;
+        }
+        Self::without_tie(user, last_node(view, user)?)
+    }
+
+    /// A home on a node that no tie records yet.
+    fn without_tie(user: &FolderUse<'_>, node: &'v Node) -> Option<Self> {
+        Self::new(user, Some(node), hostname(node), &[])
     }
 
     pub(crate) fn of_spec(view: &'v Snapshot, spec: &ServiceSpec) -> Option<Self> {
         Self::of(view, &FolderUse::of_spec(spec)?)
     }
 
+    /// `last_hostname` names the node if it was removed. Messages name a folder that the service shares with the
+    /// `recorded` ones, or else its first.
     fn new(
         user: &FolderUse<'_>,
         node: Option<&'v Node>,
@@ -88,6 +93,7 @@ impl<'v> Home<'v> {
         self.node.is_some_and(|it| it.id == node)
     }
 
+    /// How a user moves the service to another node, without its folder or device.
     fn way_out(&self) -> Remedy {
         let run = format!("run `swarm up --move-without-data {}=NODE`", self.service);
         if self.mount.is_device {
@@ -130,6 +136,7 @@ impl<'v> Home<'v> {
         }
     }
 
+    /// Pins tasks to the node, or blocks them if it was removed.
     fn rule(&self, view: &Snapshot) -> VolumeRule {
         match self.node {
             Some(node) => {
@@ -141,28 +148,48 @@ impl<'v> Home<'v> {
 
     /// The fault for a volume of the slot whose data is on another node.
     fn split(&self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) -> Option<TaskFault> {
-        mounter.in_slot(view, slot).iter().find_map(|mount| {
-            let volume = view.volume_by_name(&mount.name).filter(|it| it.copy.has_data())?;
-            let other = volume.node.filter(|it| !self.is(*it))?;
-            let name = volume.name();
-            let host = &self.host;
-            let remedy = match self.node {
-                Some(node) if node.takes_tasks() && view.is_down(other) => {
-                    format!("see `swarm volume inspect {name}` for a copy to restore on {host}")
-                }
-                Some(node) if node.takes_tasks() => {
-                    format!("run `swarm volume move {name} {host}`")
-                }
-                _ => String::new(),
-            };
-            let other = Tie::volume(name, &node_name(view, other));
-            Some(TaskFault::FolderApart {
-                tie: self.tie(),
-                other,
-                remedy: Advice::of([Remedy::harmless(remedy), self.way_out()]),
-            })
-        })
+        for mount in mounter.in_slot(view, slot) {
+            let Some(volume) = view.volume_by_name(&mount.name) else { continue };
+            let Some(data_node) = volume.node else { continue };
+            if volume.copy.has_data() && !self.is(data_node) {
+                return Some(self.apart_from(view, volume.name(), data_node));
+            }
+        }
+        None
     }
+
+    /// The fault for the volume `name`, whose data is on `data_node`, with the ways to bring both together.
+    fn apart_from(&self, view: &Snapshot, name: &str, data_node: NodeId) -> TaskFault {
+        let host = &self.host;
+        let takes_tasks = self.node.is_some_and(|node| node.takes_tasks());
+        let bring_here = if !takes_tasks {
+            // The volume can't come to this node now, so only the way out is left.
+            String::new()
+        } else if view.is_down(data_node) {
+            format!("see `swarm volume inspect {name}` for a copy to restore on {host}")
+        } else {
+            format!("run `swarm volume move {name} {host}`")
+        };
+        TaskFault::FolderApart {
+            tie: self.tie(),
+            other: Tie::volume(name, &node_name(view, data_node)),
+            remedy: Advice::of([Remedy::harmless(bring_here), self.way_out()]),
+        }
+    }
+}
+
+/// The tie that decides the service's node: its own, or else another service's tie to a folder that both share.
+fn binding_tie<'v>(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<&'v FolderTie> {
+    let mut ties = view.folder_ties(user.stack).iter();
+    if let Some(own) = ties.find(|tie| tie.service == user.service && user.is_held_by(tie)) {
+        return Some(own);
+    }
+    if let Some(allowed) = shared_ties(view, user).find(|tie| is_allowed(view, user, tie)) {
+        return Some(allowed);
+    }
+    // Services with constraints for different nodes, such as members of etcd, each have their own folder.
+    // So a tie to an excluded node counts only once its service has left the folder.
+    shared_ties(view, user).find(|tie| !is_in_use(view, user, tie))
 }
 
 /// The ties of other services to folders of this one.
@@ -174,6 +201,7 @@ fn shared_ties<'v>(
     ties.filter(move |it| it.service != user.service && user.shared(&it.folders).is_some())
 }
 
+/// False if the constraints of `user` choose nodes, and the tie's node isn't one of them.
 fn is_allowed(view: &Snapshot, user: &FolderUse<'_>, tie: &FolderTie) -> bool {
     !user.is_placed || view.tied_node(tie).is_some_and(|it| constraint::met(user.constraints, it))
 }
@@ -187,14 +215,18 @@ fn is_in_use(view: &Snapshot, user: &FolderUse<'_>, tie: &FolderTie) -> bool {
 /// The node on which the service last had a folder that it writes to. A service has such a node but no
 /// tie after `stack deploy`, or after a scale-down to one replica.
 fn last_node<'v>(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<&'v Node> {
-    let is_same =
-        |it: HostFolder| it.is_writable && user.folders.iter().any(|own| own.overlaps(&it));
-    let tasks = view.tasks_of_service(&view.service_by_name(user.service)?.id).filter(|task| {
+    let service = view.service_by_name(user.service)?;
+    let is_own_data = |folder: HostFolder| {
+        folder.is_writable && user.folders.iter().any(|own| own.overlaps(&folder))
+    };
+    let writers = view.tasks_of_service(&service.id).filter(|task| {
         (task.may_run() || task.has_run())
             && task.desired != TaskState::Remove
-            && HostFolder::all(task.spec()).any(is_same)
+            && HostFolder::all(task.spec()).any(is_own_data)
     });
-    view.node(&tasks.max_by_key(|it| (it.wanted(), it.ran_at))?.node?).map(AsRef::as_ref)
+    // A task that is still wanted comes before any that has been stopped.
+    let latest = writers.max_by_key(|task| (task.wanted(), task.ran_at))?;
+    view.node(&latest.node?).map(AsRef::as_ref)
 }
 
 /// Narrows the rule of a task's volumes to the node of its folders.
@@ -207,13 +239,15 @@ pub(super) fn narrow(
     let Some(home) = use_of(view, template).and_then(|it| Home::of(view, &it)) else { return rule };
     match rule {
         VolumeRule::Blocked(reason) => VolumeRule::Blocked(reason),
+        // Its volumes are on another node than its folders.
         VolumeRule::Pinned { node, tie: other, .. } if !home.is(node) => {
             let split = Mounter::of_template(template).and_then(|it| home.split(view, &it, slot));
             let apart =
                 TaskFault::FolderApart { tie: home.tie(), other, remedy: home.way_out().into() };
             VolumeRule::Blocked(split.unwrap_or(apart))
         }
-        VolumeRule::Among { volume, nodes } if !nodes.iter().any(|it| home.is(*it)) => {
+        // A user has created its volume with options, but only on other nodes.
+        VolumeRule::Among { volume, nodes } if !nodes.iter().any(|node| home.is(*node)) => {
             VolumeRule::Blocked(TaskFault::FolderWithoutVolume { tie: home.tie(), volume })
         }
         _ => home.rule(view),
@@ -227,17 +261,23 @@ pub(super) fn is_unplaced(view: &Snapshot, template: &Template) -> bool {
 
 /// The services that share a folder with this one, and can run on the same node.
 pub(super) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Service> {
-    let Some(user) = FolderUse::of_spec(&service.spec) else { return Vec::new() };
-    let is_neighbor = |other: &&Service| {
-        let shares = |it: FolderUse<'_>| {
-            (user.needs_tie || it.needs_tie)
-                && user.shared(&it.folders).and(it.shared(&user.folders)).is_some()
-        };
-        other.id != service.id
-            && FolderUse::of_spec(&other.spec).is_some_and(shares)
+    let Some(ours) = FolderUse::of_spec(&service.spec) else { return Vec::new() };
+    let mut found = Vec::new();
+    for other in view.folder_users(ours.stack).filter(|other| other.id != service.id) {
+        let Some(theirs) = FolderUse::of_spec(&other.spec) else { continue };
+        // Neither gets a tie, so neither chooses a node for the other.
+        if !ours.needs_tie && !theirs.needs_tie {
+            continue;
+        }
+        let is_mutual =
+            ours.shared(&theirs.folders).is_some() && theirs.shared(&ours.folders).is_some();
+        if is_mutual
             && view.nodes().any(|node| suits(&service.spec, node) && suits(&other.spec, node))
-    };
-    view.folder_users(user.stack).filter(is_neighbor).collect()
+        {
+            found.push(other);
+        }
+    }
+    found
 }
 
 /// The rule for a group in which a member's folders have a node, or get one in this plan.
@@ -247,20 +287,44 @@ pub(super) fn group_rule(
     suitable: impl Fn(&Node) -> bool,
     new: &NewBindings,
 ) -> Option<VolumeRule> {
-    let users = || members.iter().filter_map(|it| FolderUse::of_spec(&it.spec));
-    // A member that needs no tie may have started first.
-    let started = |user: FolderUse<'_>| {
-        let tasks = view.tasks_of_service(&view.service_by_name(user.service)?.id);
-        let nodes = tasks.filter(|it| !user.needs_tie && it.may_run()).filter_map(|it| it.node);
-        let nodes = new.get(&binding(user.service)).copied().into_iter().chain(nodes);
-        let node: &Node = nodes.filter_map(|id| view.node(&id)).find(|it| suitable(it))?;
-        Home::new(&user, Some(node), "", &[])
+    let users = || members.iter().filter_map(|member| FolderUse::of_spec(&member.spec));
+    if let Some(home) = users().find_map(|user| Home::of(view, &user)) {
+        return Some(home.rule(view));
+    }
+    // No member is going to get a tie.
+    if !users().any(|user| user.needs_tie) {
+        return None;
+    }
+    let home = users().find_map(|user| {
+        let node = starting_node(view, &user, &suitable, new)?;
+        Home::without_tie(&user, node)
+    })?;
+    Some(home.rule(view))
+}
+
+/// A `suitable` node that this plan has chosen for the service. A service that needs no tie may have started
+/// first, so the nodes of its tasks count too.
+fn starting_node<'v>(
+    view: &'v Snapshot,
+    user: &FolderUse<'_>,
+    suitable: impl Fn(&Node) -> bool,
+    new: &NewBindings,
+) -> Option<&'v Node> {
+    let service = view.service_by_name(user.service)?;
+    let if_suitable = |id: NodeId| -> Option<&'v Node> {
+        let node: &'v Node = view.node(&id)?;
+        suitable(node).then_some(node)
     };
-    let home = match users().find_map(|it| Home::of(view, &it)) {
-        None if users().any(|it| it.needs_tie) => users().find_map(started),
-        home => home,
-    };
-    Some(home?.rule(view))
+    if let Some(&planned) = new.get(&binding(user.service))
+        && let Some(node) = if_suitable(planned)
+    {
+        return Some(node);
+    }
+    if user.needs_tie {
+        return None;
+    }
+    let mut started = view.tasks_of_service(&service.id).filter(|task| task.may_run());
+    started.find_map(|task| if_suitable(task.node?))
 }
 
 /// Whether a user has moved the service away from the node of this task, and no update replaces the task.
@@ -291,15 +355,19 @@ pub(crate) fn review(
     old: Option<&ServiceSpec>,
     new: &Service,
 ) -> Result<Vec<String>, VolumeRefusal> {
-    let fault = spec_fault(view, new, &new.spec);
-    if let Some(fault) = &fault {
-        let known = old.and_then(|old| spec_fault(view, new, old));
+    let mut warnings = Vec::new();
+    if let Some(fault) = spec_fault(view, new, &new.spec) {
+        let message = fault.to_string();
+        let old_fault = old.and_then(|old| spec_fault(view, new, old));
         // The advice may differ between the specs, so only the messages are compared.
-        if known.is_none_or(|known| known.to_string() != fault.to_string()) {
-            return Err(fault.clone());
+        let is_known = old_fault.is_some_and(|old_fault| old_fault.to_string() == message);
+        if !is_known {
+            return Err(fault);
         }
+        warnings.push(message);
     }
-    Ok(fault.iter().map(ToString::to_string).chain(separate_folder(view, new)).collect())
+    warnings.extend(separate_folder(view, new));
+    Ok(warnings)
 }
 
 /// Why the service would be apart from some of its data with `spec`, which is its new or its old one.
@@ -338,21 +406,30 @@ fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<
 
 /// A warning if constraints keep a service away from another one that has the same path.
 fn separate_folder(view: &Snapshot, service: &Service) -> Option<String> {
-    let user = FolderUse::of_spec(&service.spec)?;
-    view.folder_users(user.stack).filter(|it| it.id != service.id).find_map(|other| {
-        let theirs = FolderUse::of_spec(&other.spec).filter(|it| it.needs_tie)?;
-        let folder = user.shared(&theirs.folders)?;
-        let home = Home::of(view, &theirs);
-        let is_common = |node: &Node| {
-            suits(&service.spec, node) && suits(&other.spec, node) && home.as_ref().is_none_or(|it| it.is(node.id))
+    let ours = FolderUse::of_spec(&service.spec)?;
+    if !ours.is_placed {
+        return None;
+    }
+    for other in view.folder_users(ours.stack).filter(|other| other.id != service.id) {
+        let Some(theirs) = FolderUse::of_spec(&other.spec) else { continue };
+        if !theirs.needs_tie {
+            continue;
+        }
+        let Some(folder) = ours.shared(&theirs.folders) else { continue };
+        let their_home = Home::of(view, &theirs);
+        let can_run_both = |node: &Node| {
+            suits(&service.spec, node)
+                && suits(&other.spec, node)
+                && their_home.as_ref().is_none_or(|home| home.is(node.id))
         };
-        (user.is_placed && !view.nodes().any(|it| is_common(it))).then(|| {
-            format!(
+        if !view.nodes().any(|node| can_run_both(node)) {
+            return Some(format!(
                 "services {} and {} do not see the same files in {}: constraints keep them on different nodes",
-                user.service, theirs.service, folder.path
-            )
-        })
-    })
+                ours.service, theirs.service, folder.path
+            ));
+        }
+    }
+    None
 }
 
 /// Checks that the services of a volume can follow it to `target`.
@@ -379,8 +456,12 @@ pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<Advice> {
         return Some(fault.to_fault().advice);
     }
     let tasks = view.tasks_of_service(&service.id);
-    let last = tasks.filter(|it| it.status.fault.is_some() || it.has_run());
-    let last = last.max_by_key(|it| it.meta.created_at).filter(|it| it.needs_folders)?;
+    let attempts = tasks.filter(|task| task.status.fault.is_some() || task.has_run());
+    let last = attempts.max_by_key(|task| task.meta.created_at)?;
+    // The node takes tasks, so the only cause left is a replacement host that lacks the files.
+    if !last.needs_folders {
+        return None;
+    }
     let Some(TaskFault::BindSourceMissing { path }) = &last.status.fault else { return None };
     let missing = HostFolder::all(last.spec()).find(|it| Path::new(&it.path) == Path::new(path))?;
     let Home { host, service, .. } = home;

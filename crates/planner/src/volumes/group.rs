@@ -24,34 +24,41 @@ pub(crate) struct VolumeGroup<'v> {
 }
 
 impl<'v> VolumeGroup<'v> {
+    /// Follows the volume to the slots that mount it, and those to their other volumes, until nothing is added.
     /// Reads only the services that may mount its volumes, with their primaries and sidecars.
     pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
         let mut volumes = BTreeMap::from([(volume.name(), volume)]);
         let mut services = BTreeMap::new();
-        let mut seen = BTreeSet::new();
-        let mut slots = Vec::new();
-        let mut names = vec![volume.name()];
-        while let Some(name) = names.pop() {
-            let mut found = view.possible_users(name);
-            while let Some(service) = found.pop() {
-                if seen.insert(service.id) {
-                    found.extend(sidecars::neighbors(view, service));
-                    slots.extend(slots_with_volumes(view, service, volume.slot));
+        let mut examined = BTreeSet::new();
+        // The slots of the examined services that aren't known to be in the group.
+        let mut outside = Vec::new();
+        let mut unvisited = vec![volume.name()];
+        while let Some(name) = unvisited.pop() {
+            let mut candidates = view.possible_users(name);
+            while let Some(service) = candidates.pop() {
+                if examined.insert(service.id) {
+                    candidates.extend(sidecars::neighbors(view, service));
+                    outside.extend(slots_with_volumes(view, service, volume.slot));
                 }
             }
-            let mounts = |slot: &mut Slot<'v>| slot.volumes.iter().any(|it| it.name() == name);
-            for Slot { service, volumes: mounted, has_task } in slots.extract_if(.., mounts) {
-                for other in mounted {
-                    if volumes.insert(other.name(), other).is_none() {
-                        names.push(other.name());
+            // A slot that mounts this volume joins the group, with all of its volumes.
+            let mounts_it = |slot: &mut Slot<'v>| slot.volumes.iter().any(|own| own.name() == name);
+            for slot in outside.extract_if(.., mounts_it) {
+                for mounted in slot.volumes {
+                    if volumes.insert(mounted.name(), mounted).is_none() {
+                        unvisited.push(mounted.name());
                     }
                 }
-                services.entry(service.id).or_insert((service, 0)).1 += u64::from(has_task);
+                let (_, tasks) = services.entry(slot.service.id).or_insert((slot.service, 0));
+                *tasks += u64::from(slot.has_task);
             }
         }
-        let volumes = volumes.into_values().filter(|it| it.id == volume.id || it.copy.has_data());
-        let services = services.into_values().collect();
-        Self { volumes: volumes.collect(), services, examined: seen.len() }
+        let is_listed = |member: &&Volume| member.id == volume.id || member.copy.has_data();
+        Self {
+            volumes: volumes.into_values().filter(is_listed).collect(),
+            services: services.into_values().collect(),
+            examined: examined.len(),
+        }
     }
 
     /// The names of the volumes, for messages.
@@ -69,36 +76,48 @@ pub(super) fn members<'v>(
     own: Vec<&Volume>,
 ) -> (Vec<&'v Service>, Vec<Volume>) {
     let mut volumes: Vec<Volume> = own.into_iter().cloned().collect();
-    let service = template.service.and_then(|id| view.service(&id));
-    let mut found: Vec<&Service> = service.map(|it| sidecars::family(view, it)).unwrap_or_default();
-    // The task may have an older spec than its service, with other volumes.
-    found.retain(|it| volumes.is_empty() || Some(it.id) != template.service);
+    let mut unvisited: Vec<&Service> = match template.service.and_then(|id| view.service(&id)) {
+        Some(service) => sidecars::family(view, service),
+        None => Vec::new(),
+    };
+    // The task may have an older spec than its service, with other volumes. Then the service joins only
+    // if it still mounts one of them.
+    if !volumes.is_empty() {
+        unvisited.retain(|service| Some(service.id) != template.service);
+    }
     let mut members = Vec::<&Service>::new();
-    let mut visited = 0;
+    let mut next_volume = 0;
     loop {
-        let Some(service) = found.pop() else {
-            // No service is left to visit, so the next volume brings in its users.
-            let Some(volume) = volumes.get(visited) else { return (members, volumes) };
-            visited += 1;
-            found.extend(users_of(view, volume.name(), slot));
-            continue;
-        };
-        if members.iter().any(|member| member.id == service.id) {
+        while let Some(service) = unvisited.pop() {
+            if members.iter().any(|member| member.id == service.id) {
+                continue;
+            }
+            members.push(service);
+            unvisited.extend(sidecars::family(view, service));
+            unvisited.extend(super::folders::neighbors(view, service));
+            add_single_volumes(view, service, slot, &mut volumes);
+        }
+        // No service is left to visit, so the next volume brings in its users.
+        let Some(volume) = volumes.get(next_volume) else { return (members, volumes) };
+        next_volume += 1;
+        unvisited.extend(users_of(view, volume.name(), slot));
+    }
+}
+
+/// Adds the `single` volumes that the service mounts in the slot, unless `volumes` has them already.
+fn add_single_volumes(view: &Snapshot, service: &Service, slot: u64, volumes: &mut Vec<Volume>) {
+    let mounter = Mounter::of_service(service);
+    for mount in mounter.in_slot(view, slot) {
+        if volumes.iter().any(|known| known.name() == mount.name) {
             continue;
         }
-        members.push(service);
-        found.extend(sidecars::family(view, service));
-        found.extend(super::folders::neighbors(view, service));
-        let mounter = Mounter::of_service(service);
-        for mount in mounter.in_slot(view, slot) {
+        let volume = match view.volume_by_name(&mount.name) {
+            Some(tracked) => Volume::clone(tracked),
             // The volumes of a service that waits for a dependency are not tracked yet.
-            let planned = || new_volume(view, VolumeId::MIN, &mounter, slot, &mount);
-            let volume =
-                view.volume_by_name(&mount.name).map_or_else(planned, |it| Volume::clone(it));
-            let is_new = volumes.iter().all(|it| it.name() != mount.name);
-            if volume.scope == VolumeScope::Single && is_new {
-                volumes.push(volume);
-            }
+            None => new_volume(view, VolumeId::MIN, &mounter, slot, &mount),
+        };
+        if volume.scope == VolumeScope::Single {
+            volumes.push(volume);
         }
     }
 }
@@ -119,6 +138,7 @@ pub(super) fn anchors(
     tasks.filter(|task| sidecars::is_live(task)).filter_map(|task| task.node).collect()
 }
 
+/// One slot of a service, with the `single` volumes of the service's family in that slot.
 struct Slot<'v> {
     service: &'v Service,
     volumes: Vec<&'v Volume>,
@@ -127,17 +147,24 @@ struct Slot<'v> {
 
 /// The first slots of a service and the slot `also`, each with the `single` volumes of its family.
 fn slots_with_volumes<'v>(view: &'v Snapshot, service: &'v Service, also: u64) -> Vec<Slot<'v>> {
+    // A global service has no slots.
     let Some(tasks) = concurrency(&service.spec) else { return Vec::new() };
     let family = sidecars::family(view, service);
     let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();
+    let in_use = slot_numbers(view, service.id, &service.spec, tasks);
     let mut slots = Vec::new();
-    let numbers = slot_numbers(view, service.id, &service.spec, tasks);
-    for slot in BTreeSet::from_iter(numbers.iter().copied().chain([also])) {
-        let mounts: Vec<_> = mounters.iter().flat_map(|it| it.in_slot(view, slot)).collect();
-        let volumes = mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));
-        let volumes = volumes.map(AsRef::as_ref).filter(|it| it.scope == VolumeScope::Single);
-        let has_task = numbers.contains(&slot) || (MAX_SLOTS..=tasks).contains(&slot);
-        slots.push(Slot { service, volumes: volumes.collect(), has_task });
+    for slot in BTreeSet::from_iter(in_use.iter().copied().chain([also])) {
+        let mut volumes: Vec<&Volume> = Vec::new();
+        for mount in mounters.iter().flat_map(|mounter| mounter.in_slot(view, slot)) {
+            if let Some(volume) = view.volume_by_name(&mount.name)
+                && volume.scope == VolumeScope::Single
+            {
+                volumes.push(volume);
+            }
+        }
+        // `in_use` is cut off at `MAX_SLOTS`, so higher slots are taken to have no gaps.
+        let has_task = in_use.contains(&slot) || (MAX_SLOTS..=tasks).contains(&slot);
+        slots.push(Slot { service, volumes, has_task });
     }
     slots
 }
@@ -152,10 +179,15 @@ pub(super) fn tasks_of<'v>(
         let is_elsewhere = volume.node.is_some() && task.node != volume.node;
         is_elsewhere && !task.wanted() && is_unreachable(view, task)
     };
-    let tasks = volumes.flat_map(|volume| {
-        view.tasks_mounting(volume.name()).filter(move |task| !is_given_up(task, volume))
-    });
-    BTreeMap::from_iter(tasks.map(|task| (task.id, task.as_ref()))).into_values().collect()
+    let mut by_id = BTreeMap::<_, &Task>::new();
+    for volume in volumes {
+        for task in view.tasks_mounting(volume.name()) {
+            if !is_given_up(task, volume) {
+                by_id.insert(task.id, task);
+            }
+        }
+    }
+    by_id.into_values().collect()
 }
 
 /// True if the node of the task cannot confirm its end.
@@ -163,6 +195,7 @@ pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
     is_node_unreachable(view, task.node)
 }
 
+/// True if the node is down, disconnected or removed, or if there is none.
 pub(super) fn is_node_unreachable(view: &Snapshot, node: Option<NodeId>) -> bool {
     let node = node.and_then(|node| view.node(&node));
     node.is_none_or(|it| matches!(it.status.state, NodeState::Down | NodeState::Disconnected))

@@ -49,33 +49,40 @@ pub fn history_statuses(view: &Snapshot, now: Timestamp) -> BTreeMap<VolumeId, H
     all
 }
 
-/// A group is saved at one instant, so each of its volumes waits for the `plain` ones.
+/// Why the volume's history waits for a conversion. A group is saved at one instant, so each of its volumes
+/// waits for the `plain` ones.
 fn unconverted(volume: &Volume, plain: &[&Volume]) -> Option<ProtectionFault> {
     if plain.is_empty() {
         return None;
     }
-    let volume = volume.name().to_owned();
-    let mut outcomes = plain.iter().filter_map(|it| it.activity.outcome(OperationKind::Convert));
-    Some(match outcomes.find_map(|it| it.fault.clone()) {
-        Some(cause) => ProtectionFault::HistoryNotConverted { volume, cause: Box::new(cause) },
-        None => ProtectionFault::HistoryAwaitsConversion { volume },
+    let failure = plain
+        .iter()
+        .find_map(|member| member.activity.outcome(OperationKind::Convert)?.fault.clone());
+    let name = volume.name().to_owned();
+    Some(match failure {
+        Some(cause) => {
+            ProtectionFault::HistoryNotConverted { volume: name, cause: Box::new(cause) }
+        }
+        None => ProtectionFault::HistoryAwaitsConversion { volume: name },
     })
 }
 
-/// Only the volume's own node counts, so that no other node can raise an alert for it.
+/// The status as the volume's own node reports it. No other node can raise an alert for it.
 fn reported(view: &Snapshot, volume: &Volume, period: Duration, now: Timestamp) -> HistoryStatus {
-    let node = volume.node.and_then(|id| view.node(&id));
-    let pool = node.and_then(|it| it.pool.as_ref());
-    let shortfall = pool.and_then(|it| it.histories.iter().find(|it| it.volume == volume.id));
-    let Some((node, shortfall)) = node.zip(shortfall) else {
-        return HistoryStatus { period, stalled: None, cut: None };
+    let healthy = HistoryStatus { period, stalled: None, cut: None };
+    let Some(node) = volume.node.and_then(|id| view.node(&id)) else { return healthy };
+    let Some(pool) = &node.pool else { return healthy };
+    let Some(shortfall) = pool.histories.iter().find(|entry| entry.volume == volume.id) else {
+        return healthy;
     };
     let stalled = shortfall.fault.clone().map(|cause| ProtectionFault::HistoryFailing {
         volume: volume.name().to_owned(),
         cause: Box::new(cause),
     });
-    let reach = shortfall.oldest.map(|it| now.since(it));
-    let is_short = shortfall.is_cut && reach.is_none_or(|it| it < period);
+    // A cut no longer matters once the oldest snapshot is a whole period old.
+    let reach = shortfall.oldest.map(|oldest| now.since(oldest));
+    let covers_period = reach.is_some_and(|reach| reach >= period);
+    let is_short = shortfall.is_cut && !covers_period;
     let cut = is_short.then(|| ProtectionFault::HistoryCutShort {
         volume: volume.name().to_owned(),
         node: hostname(node).to_owned(),

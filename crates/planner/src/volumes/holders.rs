@@ -76,19 +76,24 @@ fn release_unused(view: &Snapshot, service: &Service, wanted: &[Storage]) -> Opt
 
 /// The former holder for which `service` must wait before it takes new storage.
 pub(crate) fn awaited_holder(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    lacking(view, service).into_iter().find_map(|storage| {
+    for storage in lacking(view, service) {
         let holders = former_holders(view, service, &storage);
-        let former =
-            holders.iter().find(|it| it.stays(view)).map(|it| &it.service.spec.annotations);
-        let name = former.or_else(|| removed_writer(view, &storage))?.name.clone();
+        let awaited = match holders.iter().find(|holder| holder.stays(view)) {
+            Some(holder) => Some(&holder.service.spec.annotations),
+            None => removed_writer(view, &storage),
+        };
+        let Some(Annotations { name, .. }) = awaited else { continue };
         let fault = TaskFault::AwaitsHandover { service: name.clone(), data: storage.to_string() };
-        Some(UnmetDependency { service: name, fault, is_of_release: false })
-    })
+        return Some(UnmetDependency { service: name.clone(), fault, is_of_release: false });
+    }
+    None
 }
 
 /// A removed service whose task still writes to this storage on a file server, perhaps from another node.
 fn removed_writer<'v>(view: &'v Snapshot, storage: &Storage) -> Option<&'v Annotations> {
-    if storage.server.is_none() && !was_created_with_options(view, &storage.volume) {
+    // The options of an external volume are known only to its node, and may name a server.
+    let may_be_remote = storage.server.is_some() || was_created_with_options(view, &storage.volume);
+    if !may_be_remote {
         return None;
     }
     let task = view.tasks().find(|task| {
@@ -101,25 +106,35 @@ fn removed_writer<'v>(view: &'v Snapshot, storage: &Storage) -> Option<&'v Annot
 
 /// Whether the storage of an old task still allows another task with the same spec.
 pub(crate) fn allows_old_spec(view: &Snapshot, service: &Service, task: &Task) -> bool {
-    let is_holder = given_up(view, service, task).iter().all(|it| service.holds.contains(it));
-    // A successor waits for a paused update. Otherwise it comes first, because both may wait for each other.
-    is_holder && (has_paused_update(service) || !has_successor(view, service, task))
+    let old_storage = given_up(view, service, task);
+    // The service has released some of it, or a successor has taken it.
+    if !old_storage.iter().all(|storage| service.holds.contains(storage)) {
+        return false;
+    }
+    // A successor waits for a paused update.
+    if has_paused_update(service) {
+        return true;
+    }
+    // Otherwise the successor comes first, because both may wait for each other.
+    !has_successor(view, service, task)
 }
 
 /// Whether another service is waiting to take the storage of an old task.
 pub(crate) fn has_successor(view: &Snapshot, service: &Service, task: &Task) -> bool {
-    given_up(view, service, task).iter().any(|storage| {
-        let mut others = if storage.path.is_empty() {
-            view.possible_users(&storage.volume)
+    for old in given_up(view, service, task) {
+        // Only a volume's name is indexed. Any service may mount a path.
+        let candidates = if old.path.is_empty() {
+            view.possible_users(&old.volume)
         } else {
             view.services().map(AsRef::as_ref).collect()
         };
-        others.retain(|it| it.id != service.id);
-        others.into_iter().any(|other| {
-            let lacking = lacking(view, other);
-            lacking.iter().any(|it| is_in_the_way(view, task, storage, other, it))
-        })
-    })
+        for other in candidates.into_iter().filter(|other| other.id != service.id) {
+            if lacking(view, other).iter().any(|new| is_in_the_way(view, task, &old, other, new)) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// A service that holds some storage only for an earlier spec, or for slots that it no longer has.
@@ -139,7 +154,8 @@ impl FormerHolder<'_> {
     }
 }
 
-/// The state has no index of holders, but only a service that lacks some storage reads them all.
+/// The services from which `successor` must take the storage. The state has no index of holders, but only a
+/// service that lacks some storage reads them all.
 fn former_holders<'v>(
     view: &'v Snapshot,
     successor: &Service,
@@ -155,14 +171,15 @@ fn former_holders<'v>(
             continue;
         }
         let mut tasks = Vec::from_iter(tasks_on(view, service, storage));
-        let has_tasks = !tasks.is_empty();
-        tasks.retain(|task| {
-            let all = storage_of_task(view, task);
-            all.iter().any(|old| is_in_the_way(view, task, old, successor, storage))
-        });
-        // Its tasks show that it had other data, such as the same path on another host.
-        if has_tasks && tasks.is_empty() {
-            continue;
+        if !tasks.is_empty() {
+            tasks.retain(|task| {
+                let written = storage_of_task(view, task);
+                written.iter().any(|old| is_in_the_way(view, task, old, successor, storage))
+            });
+            // Its tasks show that it had other data, such as the same path on another host.
+            if tasks.is_empty() {
+                continue;
+            }
         }
         found.push(FormerHolder { service, tasks });
     }
@@ -192,11 +209,13 @@ fn is_in_the_way(
 ) -> bool {
     let is_same_data = match (old.contains(new), new.contains(old)) {
         (true, true) => true,
+        // The task has the outer folder.
         (true, false) => Mounter::of_template(&task.template)
-            .is_none_or(|it| it.may_keep_data_in(view, old, task.slot)),
+            .is_none_or(|mounter| mounter.may_keep_data_in(view, old, task.slot)),
+        // The successor has the outer folder.
         (false, true) => written(view, successor.id, &successor.spec)
             .values()
-            .any(|it| Mounter::of_service(successor).may_keep_data_in(view, new, it.slot)),
+            .any(|write| Mounter::of_service(successor).may_keep_data_in(view, new, write.slot)),
         (false, false) => false,
     };
     is_same_data && can_reach(view, successor, new, task)
@@ -204,8 +223,11 @@ fn is_in_the_way(
 
 /// False if the storage is a path of a host, and the task is on a node that `service` cannot use.
 fn can_reach(view: &Snapshot, service: &Service, storage: &Storage, task: &Task) -> bool {
-    let node = task.node.and_then(|id| view.node(&id));
-    !storage.is_on_host() || node.is_none_or(|node| may_run_on(view, service)(node))
+    if !storage.is_on_host() {
+        return true;
+    }
+    let Some(node) = task.node.and_then(|id| view.node(&id)) else { return true };
+    may_run_on(view, service)(node)
 }
 
 /// The storage of a task that the current spec of its service doesn't have.
@@ -239,10 +261,14 @@ fn wanted(view: &Snapshot, service: &Service) -> Vec<Storage> {
 
 /// False for a `per-node` volume, which is usually a cache. Each node still delays a task on its own copy.
 fn has_one_copy(view: &Snapshot, storage: &Storage) -> bool {
+    // A host folder, or a volume whose options name a device.
+    if !storage.path.is_empty() {
+        return true;
+    }
     let volume = view.volume_by_name(&storage.volume);
-    !storage.path.is_empty()
-        || volume.is_none_or(|it| it.scope == VolumeScope::Single)
-        || was_created_with_options(view, &storage.volume)
+    let is_per_node = volume.is_some_and(|volume| volume.scope == VolumeScope::PerNode);
+    // A volume with options may be shared storage, whatever its scope.
+    !is_per_node || was_created_with_options(view, &storage.volume)
 }
 
 /// Whether the task has the spec to which its service would roll back. Only that old spec can get new tasks.

@@ -38,10 +38,20 @@ pub(crate) fn refused_task<'v>(
     service: &Service,
 ) -> Option<(&'v Task, &'v Volume, &'v ImageRecord)> {
     let image = &service.spec.task.container()?.image;
-    view.tasks_of_service(&service.id)
-        .filter(|it| it.wanted() && it.may_run() && !it.status.has_process())
-        .filter(|it| it.spec().container().is_some_and(|it| it.image == *image))
-        .find_map(|it| refusal(view, service, it).map(|(volume, record)| (&**it, volume, record)))
+    for task in view.tasks_of_service(&service.id) {
+        let is_waiting = task.wanted() && task.may_run() && !task.status.has_process();
+        if is_waiting
+            && has_image(task, image)
+            && let Some((volume, record)) = refusal(view, service, task)
+        {
+            return Some((&**task, volume, record));
+        }
+    }
+    None
+}
+
+fn has_image(task: &Task, image: &str) -> bool {
+    task.spec().container().is_some_and(|container| container.image == image)
 }
 
 /// Lets a refused task start because a user has named its image in `spec`. It must follow the other
@@ -93,8 +103,9 @@ fn started_on_unrecorded<'v>(
 /// Another image that may have started since the service last had the `earlier` one. It may belong to a
 /// release that the current one has superseded.
 fn started_since<'v>(view: &'v Snapshot, service: &Service, earlier: &str) -> Option<&'v str> {
-    let last = service.revisions.iter().rfind(|it| is_same_image(it.spec.image(), earlier));
-    let since = last.map_or(0, |it| it.index);
+    let last = service.revisions.iter().rfind(|past| is_same_image(past.spec.image(), earlier));
+    // Without a revision that has the earlier image, the tasks of all versions count.
+    let since = last.map_or(0, |revision| revision.index);
     view.tasks_of_service(&service.id).find_map(|task| {
         let image = task.spec().container()?.image.as_str();
         // A task that still pulls its image must not keep a mistyped tag from being rolled back.
@@ -116,20 +127,28 @@ fn unrecorded_data(
         return None;
     }
     let image = known_image(view, id, &earlier.task)?;
-    let is_unrecorded = |data: &Data| match data {
-        Data::Volume(name) => view.volume_by_name(name).map_or_else(
-            || was_created_with_options(view, name),
-            |it| it.scope == VolumeScope::PerNode,
-        ),
-        Data::Unmanaged(_) | Data::Path(_) => true,
-    };
-    let kept = written(view, id, newer);
-    let found = written(view, id, earlier).into_iter().find(|(data, write)| {
-        kept.contains_key(data) && is_unrecorded(data) && has_data_path(image, &write.targets)
-    });
-    found.map(|(data, _)| data)
+    let newer_writes = written(view, id, newer);
+    for (data, write) in written(view, id, earlier) {
+        if newer_writes.contains_key(&data)
+            && lacks_image_records(view, &data)
+            && has_data_path(image, &write.targets)
+        {
+            return Some(data);
+        }
+    }
+    None
 }
 
+/// Only a `single` volume records which images have written to it.
+fn lacks_image_records(view: &Snapshot, data: &Data) -> bool {
+    let Data::Volume(name) = data else { return true };
+    match view.volume_by_name(name) {
+        Some(volume) => volume.scope == VolumeScope::PerNode,
+        None => was_created_with_options(view, name),
+    }
+}
+
+/// Whether the task has no ready node that could report what it has done.
 fn is_silent(view: &Snapshot, task: &Task) -> bool {
     let node = task.node.and_then(|node| view.node(&node));
     node.is_none_or(|it| it.status.state != NodeState::Ready)
@@ -144,6 +163,7 @@ fn changed_volume<'v>(
     let name = &earlier.annotations.name;
     let image = earlier.image();
     let is_same_service = service.spec.annotations.name == *name;
+    // A pruned service has no revisions that could show a user's request for its image.
     let order = if is_same_service { service.order_of(image) } else { Default::default() };
     newer_tasks(view, service, earlier).into_iter().find_map(|(task, volume)| {
         let has_changed =
@@ -164,11 +184,18 @@ pub(crate) fn successor<'v>(
     let image = earlier.image();
     let order = present.map(|it| it.order_of(image)).unwrap_or_default();
     let id = present.map_or(ServiceId::MIN, |it| it.id);
-    written(view, id, earlier).into_keys().find_map(|data| {
-        let Data::Volume(volume) = data else { return None };
-        let record = view.volume_by_name(&volume)?.images.iter().find(|it| it.service == *name)?;
-        (record.writer != *name && record.refuses(image, order)).then_some(record.writer.as_str())
-    })
+    for data in written(view, id, earlier).into_keys() {
+        let Data::Volume(volume_name) = data else { continue };
+        let Some(volume) = view.volume_by_name(&volume_name) else { continue };
+        let Some(record) = volume.images.iter().find(|record| record.service == *name) else {
+            continue;
+        };
+        let is_taken_over = record.writer != *name;
+        if is_taken_over && record.refuses(image, order) {
+            return Some(record.writer.as_str());
+        }
+    }
+    None
 }
 
 /// The tasks with the service's image, each with a guarded volume to which the `earlier` spec writes
@@ -183,12 +210,11 @@ pub(crate) fn newer_tasks<'v>(
     if is_same_image(image, earlier.image()) {
         return found;
     }
-    let earlier = Service::new(service.id, earlier.clone());
-    let tasks = view.tasks_of_service(&service.id);
-    for task in tasks.filter(|it| it.spec().container().is_some_and(|it| it.image == image)) {
+    let earlier_service = Service::new(service.id, earlier.clone());
+    for task in view.tasks_of_service(&service.id).filter(|task| has_image(task, image)) {
         for volume in guarded(view, task) {
-            let mounts = Mounter::of_service(&earlier).in_slot(view, task.slot);
-            if mounts.iter().any(|it| it.name == volume.name() && !it.read_only) {
+            let earlier_mounts = Mounter::of_service(&earlier_service).in_slot(view, task.slot);
+            if earlier_mounts.iter().any(|mount| mount.name == volume.name() && !mount.read_only) {
                 found.push((&**task, volume));
             }
         }
@@ -221,20 +247,21 @@ pub(crate) fn release_warning(
             data.how_to_share(view, service.id, spec)
         ));
     }
-    let before = written(view, service.id, &service.spec);
-    let kept = written(view, service.id, spec).into_keys().filter(|it| before.contains_key(it));
-    let mut volumes = kept.filter_map(|data| match data {
-        Data::Volume(name) => view.volume_by_name(&name),
-        Data::Unmanaged(_) | Data::Path(_) => None,
-    });
-    let volume = volumes.find(|it| {
-        it.scope == VolumeScope::Single && !it.policy().is_shared && it.copy.has_data()
-    })?;
-    Some(format!(
-        "service {} cannot roll back automatically once the new image has written to volume {}",
-        spec.annotations.name,
-        volume.name()
-    ))
+    let old_writes = written(view, service.id, &service.spec);
+    let new_writes = written(view, service.id, spec);
+    for data in new_writes.keys().filter(|data| old_writes.contains_key(*data)) {
+        let Data::Volume(name) = data else { continue };
+        let Some(volume) = view.volume_by_name(name) else { continue };
+        let is_guarded = volume.scope == VolumeScope::Single && !volume.policy().is_shared;
+        if is_guarded && volume.copy.has_data() {
+            return Some(format!(
+                "service {} cannot roll back automatically once the new image has written to volume {}",
+                spec.annotations.name,
+                volume.name()
+            ));
+        }
+    }
+    None
 }
 
 /// Warns that a manual rollback to the `earlier` spec leaves the data as a newer image wrote it.
@@ -243,11 +270,7 @@ pub(crate) fn return_warning(
     service: &Service,
     earlier: &ServiceSpec,
 ) -> Option<String> {
-    let has_returned = earlier.image() == service.spec.image();
-    let refused = if has_returned { refused_task(view, service) } else { None };
-    let started =
-        newer_tasks(view, service, earlier).into_iter().find(|(it, _)| it.may_have_started());
-    let volume = refused.map(|(_, volume, _)| volume).or(started.map(|(_, volume)| volume))?;
+    let volume = volume_of_newer_image(view, service, earlier)?;
     let name = volume.name();
     let stack = &volume.stack;
     let advice = if !stack.is_empty() && period(view, volume).is_some() {
@@ -271,6 +294,23 @@ pub(crate) fn return_warning(
     ))
 }
 
+/// A guarded volume to which a newer image than that of the `earlier` spec may have written.
+fn volume_of_newer_image<'v>(
+    view: &'v Snapshot,
+    service: &Service,
+    earlier: &ServiceSpec,
+) -> Option<&'v Volume> {
+    // The service is already back on the earlier image, but a volume refuses it.
+    if earlier.image() == service.spec.image()
+        && let Some((_, volume, _)) = refused_task(view, service)
+    {
+        return Some(volume);
+    }
+    let mut newer = newer_tasks(view, service, earlier).into_iter();
+    let (_, volume) = newer.find(|(task, _)| task.may_have_started())?;
+    Some(volume)
+}
+
 /// As [`return_warning`], for storage without image records. Swarm cannot restore that, so it has no advice.
 pub(crate) fn unrecorded_return_warning(
     view: &Snapshot,
@@ -284,6 +324,7 @@ pub(crate) fn unrecorded_return_warning(
     ))
 }
 
+/// The task's volumes whose image records its node checks before a start. Shared volumes are left out.
 fn guarded<'v>(view: &'v Snapshot, task: &Task) -> Vec<&'v Volume> {
     let written = task.volumes.iter().filter(|it| it.image_guard.is_some());
     let volumes = written.filter_map(|it| view.volume_by_name(&it.mount.name));

@@ -141,11 +141,13 @@ impl<'v> Instances<'v> {
         if clashes.is_empty() {
             return clashes;
         }
-        let starts_again =
-            |old: &Service| old.spec != service.spec && is_finished(before.view, old);
-        let old = before.view.service(&service.id).filter(|it| !starts_again(it));
-        let known = old.map(|it| before.clashes(it)).unwrap_or_default();
-        clashes.retain(|clash| !known.iter().any(|it| clash.is_covered_by(it)));
+        let Some(old) = before.view.service(&service.id) else { return clashes };
+        let starts_again = old.spec != service.spec && is_finished(before.view, old);
+        if starts_again {
+            return clashes;
+        }
+        let known = before.clashes(old);
+        clashes.retain(|clash| !known.iter().any(|earlier| clash.is_covered_by(earlier)));
         clashes
     }
 
@@ -164,8 +166,9 @@ impl<'v> Instances<'v> {
         }
         for (data, write) in written(self.view, service.id, &service.spec) {
             let storage = write.storage(service, &data);
+            // Replicas that can't share a node each have their own files at a path of the host.
             let has_own_host =
-                storage.iter().all(Storage::is_on_host) && node_limit(&service.spec, 2).is_some();
+                storage.iter().all(Storage::is_on_host) && is_one_per_node(&service.spec);
             let others = self.in_other_stacks(service, &data, &storage);
             let mut rivals = Vec::from_iter(others.into_iter().map(Rival::Service));
             rivals.extend(self.twins(service, &data, &write).into_iter().map(Rival::Twin));
@@ -190,7 +193,7 @@ impl<'v> Instances<'v> {
             return false;
         }
         match rival {
-            Rival::Replicas(_) => node_limit(&service.spec, 2).is_none(),
+            Rival::Replicas(_) => !is_one_per_node(&service.spec),
             Rival::Service(other) | Rival::Twin(other) => may_share_node(view, service, other),
         }
     }
@@ -205,26 +208,41 @@ impl<'v> Instances<'v> {
             && !mounter.is_global
             && mounter.mounts_of(name, slot).iter().all(|it| it.fields.scope.is_none())
             && users_of(view, name, slot).iter().any(|it| it.spec.mode.is_global());
-        !is_accidental && !is_single(view, name, service) && !was_created_with_options(view, name)
+        if is_accidental || is_single(view, name, service) {
+            return false;
+        }
+        // A volume with options may be shared storage.
+        !was_created_with_options(view, name)
     }
 
     /// The services of other stacks that run the program of `service` on some of this storage.
     fn in_other_stacks(&self, service: &Service, data: &Data, own: &[Storage]) -> Vec<&'v Service> {
-        let is_foreign = |other: &Service| {
+        let is_foreign_instance = |other: &Service| {
             other.spec.annotations.stack() != service.spec.annotations.stack()
                 && Likeness::of(service, other).is_some()
         };
         let mut rivals = Vec::new();
+        // Those that mount a volume of the same name.
         if let Data::Volume(name) | Data::Unmanaged(name) = data {
-            let users = self.view.possible_users(name).into_iter().filter(|it| is_foreign(it));
-            rivals.extend(users.filter(|it| self.meets(service, own, &Writer::of(self.view, it))));
+            for other in self.view.possible_users(name) {
+                if is_foreign_instance(other)
+                    && self.meets(service, own, &Writer::of(self.view, other))
+                {
+                    rivals.push(other);
+                }
+            }
         }
-        if own.iter().any(|it| !it.path.is_empty()) {
-            let index = self.untracked.get_or_init(|| untracked_writers(self.view));
-            let programs = Program::of(service);
-            let writers = programs.iter().filter_map(|it| index.get(it)).flatten();
-            let found = writers.filter(|it| is_foreign(it.service) && self.meets(service, own, it));
-            rivals.extend(found.map(|it| it.service));
+        // Those that reach the same files by a path: a host folder, or the device of a volume.
+        if own.iter().any(|storage| !storage.path.is_empty()) {
+            let by_program = self.untracked.get_or_init(|| untracked_writers(self.view));
+            for program in Program::of(service) {
+                let Some(writers) = by_program.get(&program) else { continue };
+                for writer in writers {
+                    if is_foreign_instance(writer.service) && self.meets(service, own, writer) {
+                        rivals.push(writer.service);
+                    }
+                }
+            }
         }
         rivals
     }
@@ -256,16 +274,12 @@ impl<'v> Instances<'v> {
             if !is_same_server(view, service, other, image) {
                 return false;
             }
-            let at_volume = |service: &Service, data: &Data, write: &Write| {
-                let is_data = |target: &str| image.is_data_path(target) && !is_auxiliary(target);
-                let targets = write.targets.iter().filter(|target| is_data(target));
-                let mounter = Mounter::of_service(service);
-                Vec::from_iter(targets.map(|it| mounter.storage(data, it, write.slot)))
-            };
-            let theirs = written(view, other.id, &other.spec);
-            let storage = theirs.iter().flat_map(|(data, write)| at_volume(other, data, write));
-            let writer = Writer { service: other, storage: storage.collect() };
-            self.meets(service, &at_volume(service, data, write), &writer)
+            let ours = at_data_paths(image, service, data, write);
+            let mut theirs = Vec::new();
+            for (their_data, their_write) in written(view, other.id, &other.spec) {
+                theirs.extend(at_data_paths(image, other, &their_data, &their_write));
+            }
+            self.meets(service, &ours, &Writer { service: other, storage: theirs })
         });
         others
     }
@@ -290,8 +304,25 @@ impl<'v> Instances<'v> {
     }
 }
 
-/// Falls back to the previous image. Otherwise the rollback from an image that doesn't exist would count as
-/// adding a writer.
+/// The files of a write that are mounted at a `VOLUME` of the image, apart from settings and logs.
+fn at_data_paths(
+    image: &ImageMetadata,
+    service: &Service,
+    data: &Data,
+    write: &Write,
+) -> Vec<Storage> {
+    let mounter = Mounter::of_service(service);
+    let mut storage = Vec::new();
+    for target in &write.targets {
+        if image.is_data_path(target) && !is_auxiliary(target) {
+            storage.push(mounter.storage(data, target, write.slot));
+        }
+    }
+    storage
+}
+
+/// The service's image, or its previous one if that is unknown. Otherwise the rollback from an image that doesn't
+/// exist would count as adding a writer.
 fn image_of<'a>(view: &'a Snapshot, service: &'a Service) -> Option<&'a ImageMetadata> {
     known_image(view, service.id, &service.spec.task)
         .or_else(|| known_image(view, service.id, &service.previous_spec()?.task))
@@ -304,6 +335,7 @@ fn runs_after(service: &Service, other: &Service) -> bool {
     })
 }
 
+/// The services that write to host folders or to volumes with options, by the programs that they run.
 fn untracked_writers(view: &Snapshot) -> BTreeMap<Program, Vec<Writer<'_>>> {
     let mut index = BTreeMap::<_, Vec<_>>::new();
     for service in view.services() {
@@ -322,8 +354,9 @@ fn mounts(service: &Service) -> &[Mount] {
 
 /// Whether one node may get tasks of both services.
 fn may_share_node(view: &Snapshot, one: &Service, other: &Service) -> bool {
-    let suits = [one, other].map(|it| may_run_on(view, it));
-    view.nodes().any(|node| suits.iter().all(|suits| suits(node)))
+    let suits_one = may_run_on(view, one);
+    let suits_other = may_run_on(view, other);
+    view.nodes().any(|node| suits_one(node) && suits_other(node))
 }
 
 /// Checks that a new label or scope of a volume leaves no two instances of one program on it.
@@ -337,13 +370,14 @@ pub fn check_volume_writers(
     change: &Change,
 ) -> Result<(), VolumeRefusal> {
     let after = view.after(std::slice::from_ref(change))?;
-    match Instances::new(&after).added_on(&Instances::new(view), volume).first() {
-        Some(clash) => {
-            Err(WriterRefusal::Running { data: clash.data.to_string(), writers: clash.writers() }
-                .into())
-        }
-        None => Ok(()),
-    }
+    let added = Instances::new(&after).added_on(&Instances::new(view), volume);
+    let Some(clash) = added.first() else { return Ok(()) };
+    Err(WriterRefusal::Running { data: clash.data.to_string(), writers: clash.writers() }.into())
+}
+
+/// Whether no node can run two tasks of the spec.
+fn is_one_per_node(spec: &ServiceSpec) -> bool {
+    node_limit(spec, 2).is_some()
 }
 
 /// Why one node cannot run that many tasks of the spec; `None` if it can.

@@ -49,46 +49,54 @@ pub fn update_labels(
     check_volume_labels(&labels)?;
     let mut warnings =
         check(Kind::Volume, &labels).map_err(|why| VolumeRefusal::InvalidLabel { why })?;
-    let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
+    let annotations = Annotations::of(Kind::Volume, name.to_owned(), labels);
     if let Some(key) = copy_option(set)
         && was_created_with_options(view, name)
     {
         return Err(not_owned(key, name));
     }
     check_scope(name, volume.scope, set)?;
-    check_fork(view, volume, &labels)?;
+    check_fork(view, volume, &annotations)?;
+
+    let policy = &annotations.fields.policy;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
-        warnings.extend(
-            missing_repository(view, name, &labels.fields.policy).map(|it| it.with_advice()),
-        );
+        warnings.extend(missing_repository(view, name, policy).map(|fault| fault.with_advice()));
     }
-    let old = volume.policy();
-    let new = &labels.fields.policy;
-    if (old.auto_failover, old.standby) != (new.auto_failover, new.standby)
-        || old.needs_pool() != new.needs_pool()
-    {
-        let group = VolumeGroup::of(view, volume);
-        let users =
-            Vec::from_iter(group.services.iter().map(|(it, _)| -> &ServiceSpec { &it.spec }));
-        let volumes = Vec::from_iter(group.volumes.iter().map(|it| (it.name(), it.policy())));
-        // An automatic volume fails over with the others.
-        let named = group.volumes.iter().filter(|it| !is_automatic(it));
-        let named = Vec::from_iter(named.map(|it| (it.name(), it.policy())));
-        let mut notices = failover::warnings(view, name, new, &users, &named);
-        if new.needs_pool() {
-            notices.extend(volumes.iter().filter_map(|(name, _)| announcement(view, name)));
-        }
-        warnings.extend(notices.lines());
-    }
+    warnings.extend(group_warnings(view, volume, policy));
+
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);
-    let change = Change::SetVolumeLabels(volume.id, labels);
+    let change = Change::SetVolumeLabels(volume.id, annotations);
     check_volume_writers(view, name, &change)?;
     decision.changes.push(change);
     Ok(decision)
 }
 
-/// A fork's record never changes, and its data ends with it.
+/// What a `new` policy for standby copies, failover or history means for the volume's group.
+fn group_warnings(view: &Snapshot, volume: &Volume, new: &VolumePolicy) -> Vec<String> {
+    let old = volume.policy();
+    let is_unchanged = old.auto_failover == new.auto_failover
+        && old.standby == new.standby
+        && old.needs_pool() == new.needs_pool();
+    if is_unchanged {
+        return Vec::new();
+    }
+    let group = VolumeGroup::of(view, volume);
+    let mut users: Vec<&ServiceSpec> = Vec::new();
+    for (service, _) in &group.services {
+        users.push(&service.spec);
+    }
+    // An automatic volume fails over with the others, so it needs no label.
+    let named = group.volumes.iter().filter(|member| !is_automatic(member));
+    let policies = Vec::from_iter(named.map(|member| (member.name(), member.policy())));
+    let mut notices = failover::warnings(view, volume.name(), new, &users, &policies);
+    if new.needs_pool() {
+        notices.extend(group.volumes.iter().filter_map(|member| announcement(view, member.name())));
+    }
+    notices.lines()
+}
+
+/// Refuses a change of a fork's record, and backups or standby copies in a fork, whose data ends with it.
 fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(), VolumeRefusal> {
     if new.fields.fork != volume.annotations.fields.fork {
         return Err(VolumeRefusal::ForkLabels);
@@ -106,16 +114,22 @@ fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(),
 
 /// A refusal for each mount that asks for backups or standby copies of a volume that cannot have them.
 pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<VolumeRefusal> {
-    let refusals = mounter.volume_mounts().filter_map(|mount| {
-        let key = copy_option(&mount.volume.as_ref()?.labels)?;
+    let mut refusals = Vec::new();
+    for mount in mounter.volume_mounts() {
+        let Some(options) = &mount.volume else { continue };
+        let Some(key) = copy_option(&options.labels) else { continue };
         if is_unmanaged(mount) || was_created_with_options(view, &mount.source) {
-            return Some(not_owned(key, &mount.source));
+            refusals.push(not_owned(key, &mount.source));
+            continue;
         }
-        mounter.of_spec_in(1).iter().all(|it| it.target != mount.target).then(|| {
-            VolumeRefusal::LabelWithoutName { key: key.to_owned(), path: mount.target.to_owned() }
-        })
-    });
-    refusals.collect()
+        // Without a fixed name, each task or node gets another volume.
+        let is_tracked = mounter.of_spec_in(1).iter().any(|tracked| tracked.target == mount.target);
+        if !is_tracked {
+            let path = mount.target.to_owned();
+            refusals.push(VolumeRefusal::LabelWithoutName { key: key.to_owned(), path });
+        }
+    }
+    refusals
 }
 
 fn not_owned(key: &str, name: &str) -> VolumeRefusal {

@@ -26,14 +26,18 @@ pub(crate) fn locate<'v>(
     }
     check_generations(view, volume)?;
     check_reports(view, volume)?;
-    match view.volume_node(volume) {
-        Some(node) => bound(view, volume, node).map(Some),
-        None if volume.copy == CurrentCopy::Empty => Ok(None),
-        None => match discover(view, volume.name(), Some(volume), suitable)? {
-            None => check_restores(volume).map(|()| None),
-            found => Ok(found),
-        },
+    if let Some(node) = view.volume_node(volume) {
+        return bound(view, volume, node).map(Some);
     }
+    // A user has reset the volume, so no existing copy counts.
+    if volume.copy == CurrentCopy::Empty {
+        return Ok(None);
+    }
+    if let Some(node) = discover(view, volume.name(), Some(volume), suitable)? {
+        return Ok(Some(node));
+    }
+    check_restores(volume)?;
+    Ok(None)
 }
 
 /// A user who restores into an empty volume expects data, so tasks must not start after a failed restore.
@@ -45,7 +49,7 @@ fn check_restores(volume: &Volume) -> Result<(), VolumeFault> {
     Err(VolumeFault::NotRestored { volume: volume.name().to_owned(), operation, cause })
 }
 
-/// Finds the data of a volume that existed before a service named it.
+/// Finds the data of a volume that existed before a service named it. `volume` is its record, if it has one.
 pub(crate) fn discover<'v>(
     view: &'v Snapshot,
     name: &str,
@@ -56,17 +60,21 @@ pub(crate) fn discover<'v>(
     let fitting: Vec<&Node> = all.iter().copied().filter(|node| suitable(node)).collect();
     // Data on an unsuitable node is no reason to start empty on another one.
     let candidates = if fitting.is_empty() { all } else { fitting };
+    // The copy is marked as that of another volume with the same name.
     let is_foreign = |node: &Node| {
-        let mark = node.volume(name).and_then(|it| it.mark);
-        mark.is_some_and(|mark| volume.is_none_or(|it| it.id != mark.volume))
+        let Some(mark) = node.volume(name).and_then(|copy| copy.mark) else { return false };
+        Some(mark.volume) != volume.map(|own| own.id)
     };
     match candidates[..] {
-        [] => hidden_copy(view, name).map_or(Ok(None), Err),
-        [node] if !is_foreign(node) => Ok(Some(node)),
-        [node] => Err(VolumeFault::ForeignCopy {
+        [] => match hidden_copy(view, name) {
+            Some(fault) => Err(fault),
+            None => Ok(None),
+        },
+        [node] if is_foreign(node) => Err(VolumeFault::ForeignCopy {
             volume: name.to_owned(),
             node: hostname(node).to_owned(),
         }),
+        [node] => Ok(Some(node)),
         _ => {
             let (nodes, more) = hostnames(candidates);
             Err(VolumeFault::SeveralCopies { volume: name.to_owned(), nodes, more })
@@ -89,49 +97,60 @@ fn hidden_copy(view: &Snapshot, name: &str) -> Option<VolumeFault> {
 /// Checks that the node to which a volume is bound still has the data.
 fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node, VolumeFault> {
     let name = volume.name();
-    let remedy = || {
-        let reset = replacement_remedy(view, volume).unwrap_or_else(|| {
-            let action = format!("start empty with `swarm volume reset {name}`");
-            Remedy::losing(Loss::VolumeData, action, empty_start(view, volume))
-        });
-        Advice::of([ways_out(view, volume, None), reset])
-    };
     let Some(node) = view.node(&id) else {
-        let node = volume.removed_hostname.clone();
-        return Err(VolumeFault::NodeRemoved { volume: name.to_owned(), node, remedy: remedy() });
+        return Err(VolumeFault::NodeRemoved {
+            volume: name.to_owned(),
+            node: volume.removed_hostname.clone(),
+            remedy: loss_advice(view, volume),
+        });
     };
     check_pool(view, volume, node)?;
-    let host = hostname(node);
-    let mark = node.volume(name).and_then(|it| it.mark);
-    let is_current = volume.is_current_copy(id, name, mark);
-    if is_current && node.volume(name).is_some() {
+    let reported = node.volume(name);
+    if reported.is_some_and(|copy| volume.is_current_copy(id, name, copy.mark)) {
         return Ok(node);
     }
     match &volume.copy {
+        // The volume has no data yet.
         CurrentCopy::Initial | CurrentCopy::Empty => Ok(node),
+        // A copy that is about to be adopted still has its own name.
         CurrentCopy::Adopted(source) if node.volume(source).is_some() => Ok(node),
-        CurrentCopy::Recorded { .. } if node.volume(name).is_some() => {
-            let mut remedy = remedy();
-            // The volume was created again after the backup from which the cluster was restored.
-            if let Some(mark) = mark.filter(|it| it.volume != volume.id) {
-                let host = hostname(last_holder(view, name, mark.volume).unwrap_or(node));
-                let adopt = Remedy::harmless(format!(
-                    "if that copy has the data, run `swarm volume adopt {name} {host}`"
-                ));
-                remedy = Advice::of([adopt].into_iter().chain(remedy.remedies().to_vec()));
-            }
-            Err(VolumeFault::CopyOutdated {
-                volume: name.to_owned(),
-                node: host.to_owned(),
-                remedy,
-            })
-        }
+        // The node has a copy of that name, but not the recorded one.
+        CurrentCopy::Recorded { .. } if reported.is_some() => Err(VolumeFault::CopyOutdated {
+            volume: name.to_owned(),
+            node: hostname(node).to_owned(),
+            remedy: outdated_advice(view, volume, node),
+        }),
         CurrentCopy::Adopted(_) | CurrentCopy::Recorded { .. } => Err(VolumeFault::CopyDeleted {
             volume: name.to_owned(),
-            node: host.to_owned(),
-            remedy: remedy(),
+            node: hostname(node).to_owned(),
+            remedy: loss_advice(view, volume),
         }),
     }
+}
+
+/// What to do if the current copy is gone: use other data, or start empty.
+fn loss_advice(view: &Snapshot, volume: &Volume) -> Advice {
+    let reset = replacement_remedy(view, volume).unwrap_or_else(|| {
+        let action = format!("start empty with `swarm volume reset {}`", volume.name());
+        Remedy::losing(Loss::VolumeData, action, empty_start(view, volume))
+    });
+    Advice::of([ways_out(view, volume, None), reset])
+}
+
+/// As [`loss_advice`], if the volume's `node` has another copy of that name.
+fn outdated_advice(view: &Snapshot, volume: &Volume, node: &Node) -> Advice {
+    let name = volume.name();
+    let advice = loss_advice(view, volume);
+    let Some(mark) = node.volume(name).and_then(|copy| copy.mark) else { return advice };
+    if mark.volume == volume.id {
+        return advice;
+    }
+    // The volume was created again after the backup from which the cluster was restored.
+    let host = hostname(last_holder(view, name, mark.volume).unwrap_or(node));
+    let adopt = Remedy::harmless(format!(
+        "if that copy has the data, run `swarm volume adopt {name} {host}`"
+    ));
+    Advice::of([adopt].into_iter().chain(advice.remedies().to_vec()))
 }
 
 /// The node with the newest copy of a volume that the managers don't know. That volume may have moved.
@@ -185,20 +204,22 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault
 /// After a restore, a node that has not reported yet may have a newer copy. A user's choice of a copy
 /// since then ends the wait.
 fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
+    // Both are log indexes. In the first generation nobody has chosen a copy, so every unreported node counts.
     let chosen_at = if volume.generation > 1 { volume.meta.spec_version } else { 0 };
     let unreported = view.unreported_nodes().filter(|it| it.unreported_since > chosen_at);
     let mut unreported: Vec<&Node> = unreported.collect();
     unreported.sort_by(|a, b| hostname(a).cmp(hostname(b)));
     let Some(first) = unreported.first() else { return Ok(()) };
     // Each node may have the only copy of this volume.
-    let remove =
-        unreported.iter().take(MAX_NAMED).map(|it| it.removal_command(view.namesakes(it), 1));
-    let remove = Vec::from_iter(remove).join("` and `");
+    let commands =
+        unreported.iter().take(MAX_NAMED).map(|node| node.removal_command(view.namesakes(node), 1));
+    let remove = Vec::from_iter(commands).join("` and `");
     let action = format!("if these hosts are lost, remove them with `{remove}`");
     let cost = "gives up the volumes on them, and any newer copy";
     let mut remedies = Vec::new();
-    // A user restores a cluster because hosts are lost.
-    if !view.cluster().is_some_and(|it| it.is_former_node(first)) {
+    // A user restores a cluster because hosts are lost, so starting those is no advice.
+    let is_presumed_lost = view.cluster().is_some_and(|cluster| cluster.is_former_node(first));
+    if !is_presumed_lost {
         remedies.push(Remedy::harmless("start these nodes"));
     }
     remedies.push(Remedy::losing(Loss::NodeData, action, cost));
@@ -214,30 +235,37 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
 /// reset, because the node may only be restarting.
 pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> Remedy {
     let name = volume.name();
-    let is_offered = |it: &&Node| Some(it.id) != except && it.unreported_since == 0;
-    let is_current = |node: &&Node| reports_current_copy(node, volume);
-    let (current, others): (Vec<&Node>, Vec<&Node>) =
-        view.nodes_reporting(name).filter(is_offered).partition(is_current);
-    match (&current[..], &others[..], Recovery::of(view, volume)) {
-        ([node], ..) => Remedy::harmless(format!(
-            "use its copy on {0} with `swarm volume adopt {name} {0}`",
-            hostname(node)
-        )),
-        (.., Some(recovery)) => recovery.remedy(view, volume),
-        ([], [], None) => Remedy::losing(
+    // A node counts only once it has reported its volumes after a cluster restore.
+    let is_offered = |node: &&Node| Some(node.id) != except && node.unreported_since == 0;
+    let offered: Vec<&Node> = view.nodes_reporting(name).filter(is_offered).collect();
+    let current: Vec<&Node> =
+        offered.iter().copied().filter(|node| reports_current_copy(node, volume)).collect();
+    // Exactly one node has the current copy, as a removed host that has joined again does.
+    if let [node] = current[..] {
+        let host = hostname(node);
+        return Remedy::harmless(format!(
+            "use its copy on {host} with `swarm volume adopt {name} {host}`"
+        ));
+    }
+    if let Some(recovery) = Recovery::of(view, volume) {
+        return recovery.remedy(view, volume);
+    }
+    if offered.is_empty() {
+        return Remedy::losing(
             Loss::RecentWrites,
             format!("restore its files on a node and run `swarm volume adopt {name} NODE`"),
             "loses the writes that those files lack",
-        ),
-        _ => Remedy::losing(
-            Loss::RecentWrites,
-            format!(
-                "use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
-                hostnames([current, others].concat()).0.join(", ")
-            ),
-            "you give up its latest writes",
-        ),
+        );
     }
+    let (hosts, _) = hostnames(offered);
+    Remedy::losing(
+        Loss::RecentWrites,
+        format!(
+            "use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
+            hosts.join(", ")
+        ),
+        "you give up its latest writes",
+    )
 }
 
 /// Whether the node reports the volume's current copy. It need not be the volume's node: a removed host
@@ -256,6 +284,7 @@ fn hostnames(nodes: Vec<&Node>) -> (Vec<String>, u64) {
     (names, more)
 }
 
+/// Whether the volume's data is on a node that is ready.
 pub(super) fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
     let node = locate(view, volume, |_| true).ok().flatten();
     node.is_some_and(|node| node.status.state == NodeState::Ready)

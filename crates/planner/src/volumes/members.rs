@@ -37,16 +37,23 @@ pub(crate) struct SlotRank {
 }
 
 impl SlotRank {
+    /// The rank of a slot, from the tasks that a primary and its sidecars have there. Jobs don't count.
     pub(crate) fn of(view: &Snapshot, family: &[&Service], slot: u64) -> Self {
-        let count = |passes: &dyn Fn(&Task) -> bool| {
-            let has_task =
-                |id: &ServiceId| view.tasks_in_slot(id, slot).any(|it| it.wanted() && passes(it));
-            family.iter().filter(|it| !it.spec.mode.is_job() && has_task(&it.id)).count()
+        // The number of services with a wanted task that passes the test.
+        let services_with = |test: &dyn Fn(&Task) -> bool| {
+            let has_task = |id: &ServiceId| {
+                view.tasks_in_slot(id, slot).any(|task| task.wanted() && test(task))
+            };
+            family
+                .iter()
+                .filter(|member| !member.spec.mode.is_job() && has_task(&member.id))
+                .count()
         };
+        let has_live_node = |task: &Task| task.node.is_some_and(|node| !view.is_down(node));
         Self {
-            lacks_node: count(&|it: &Task| it.node.is_some_and(|node| !view.is_down(node))) == 0,
-            ready: Reverse(count(&Task::passes_readiness)),
-            healthy: Reverse(count(&|it: &Task| it.status.is_healthy())),
+            lacks_node: services_with(&has_live_node) == 0,
+            ready: Reverse(services_with(&Task::passes_readiness)),
+            healthy: Reverse(services_with(&|task: &Task| task.status.is_healthy())),
             slot,
         }
     }
@@ -65,6 +72,7 @@ fn mounters<'v>(family: &[&'v Service]) -> Vec<Mounter<'v>> {
     family.iter().copied().map(Mounter::of_service).collect()
 }
 
+/// The `single` volumes that the `mounters` have in this slot and in no other, sorted by name.
 fn slot_volumes<'v>(view: &'v Snapshot, mounters: &[Mounter<'_>], slot: u64) -> Vec<&'v Volume> {
     let mut names = BTreeSet::new();
     for mounter in mounters {
@@ -81,6 +89,7 @@ pub(crate) fn current_slots(view: &Snapshot, service: &Service) -> Vec<u64> {
     (1..=MAX_SLOTS).filter(|slot| is_current(view, &mounters, *slot)).collect()
 }
 
+/// Whether the slot's volumes have data, and no scale-down has retired any of them.
 fn is_current(view: &Snapshot, mounters: &[Mounter<'_>], slot: u64) -> bool {
     let volumes = slot_volumes(view, mounters, slot);
     volumes.iter().any(|it| it.copy.has_data()) && volumes.iter().all(|it| !it.activity.is_retired)
@@ -99,23 +108,28 @@ pub(crate) fn slot_numbers(
     let service = view.service(&id);
     let family = service.map(|it| sidecars::family(view, it)).unwrap_or_default();
     let mut mounters = mounters(&family);
-    mounters.retain(|it| it.id != id);
+    // `spec` takes the place of the service's stored spec.
+    mounters.retain(|mounter| mounter.id != id);
     mounters.push(Mounter::of_spec(id, spec));
     let is_replicated = matches!(spec.mode, ServiceMode::Replicated { .. });
     if !is_replicated || !mounters.iter().any(|it| it.may_have_volumes(view)) {
         return (1..=count).collect();
     }
     let tasks = view.tasks_in_slots(&id, 1, MAX_SLOTS).filter(|it| it.desired < TaskState::Remove);
-    let mut held = Vec::from_iter(tasks.map(|it| it.slot));
-    held.dedup();
-    if held.len() as u64 > count {
-        held.sort_by_cached_key(|slot| SlotRank::of(view, &family, *slot));
+    let mut with_tasks = Vec::from_iter(tasks.map(|task| task.slot));
+    with_tasks.dedup();
+    // A scale-down keeps the slots with the lowest rank.
+    if with_tasks.len() as u64 > count {
+        with_tasks.sort_by_cached_key(|slot| SlotRank::of(view, &family, *slot));
     }
-    let paired = service.into_iter().flat_map(|it| sidecars::primary_slots(view, it));
-    let has_slot_volumes = mounters.iter().any(|it| it.task.has_slot_volumes());
-    let stopped =
+    // A sidecar follows the slots of its primary.
+    let of_primary = service.into_iter().flat_map(|sidecar| sidecars::primary_slots(view, sidecar));
+    // A service that starts again returns to the slots that have its data.
+    let has_slot_volumes = mounters.iter().any(|mounter| mounter.task.has_slot_volumes());
+    let with_data =
         (1..=MAX_SLOTS).filter(|slot| has_slot_volumes && is_current(view, &mounters, *slot));
-    let mut candidates = held.into_iter().chain(paired).chain(stopped).chain(1..=count);
+    // The first `count` different slots win, and the lowest numbers fill the rest.
+    let mut candidates = with_tasks.into_iter().chain(of_primary).chain(with_data).chain(1..=count);
     let mut slots = BTreeSet::new();
     while count > slots.len() as u64 {
         slots.extend(candidates.next());
@@ -140,14 +154,16 @@ pub(crate) fn record_slots(
         Vec::from_iter(slots.flat_map(|slot| own_volumes(view, service, *slot)))
     };
     let mut returning = volumes(kept);
+    returning.retain(|volume| {
+        volume.activity.is_retired && view.tasks_mounting(volume.name()).any(|task| task.wanted())
+    });
+    // A volume stays in use while a task of another service needs it.
+    let is_used_by_others = |volume: &Volume| {
+        let mut tasks = view.tasks_mounting(volume.name());
+        tasks.any(|task| task.wanted() && task.service() != Some(service.id))
+    };
     let mut leaving = volumes(removed);
-    returning.retain(|it| {
-        it.activity.is_retired && view.tasks_mounting(it.name()).any(|task| task.wanted())
-    });
-    leaving.retain(|it| {
-        let mut users = view.tasks_mounting(it.name()).filter(|task| task.wanted());
-        !it.activity.is_retired && users.all(|task| task.service() == Some(service.id))
-    });
+    leaving.retain(|volume| !volume.activity.is_retired && !is_used_by_others(volume));
     for volume in returning.iter().chain(&leaving) {
         builder.wake(service.id, builder.now);
         toggle_retired(builder, volume);
@@ -177,12 +193,14 @@ fn toggle_retired(builder: &mut PlanBuilder<'_>, volume: &Volume) {
 /// volume, so its own slot is only a hint.
 pub(crate) fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
     let name = volume.name();
-    [volume.slot].into_iter().chain(slots_in(name)).find_map(|slot| {
-        let owner = users_of(view, name, slot).into_iter().find(|it| {
-            it.spec.has_members() && !is_shared_by_slots(&Mounter::of_service(it), name)
-        })?;
-        Some((owner, slot))
-    })
+    for slot in [volume.slot].into_iter().chain(slots_in(name)) {
+        for user in users_of(view, name, slot) {
+            if user.spec.has_members() && !is_shared_by_slots(&Mounter::of_service(user), name) {
+                return Some((user, slot));
+            }
+        }
+    }
+    None
 }
 
 /// Checks that a volume may get the scope `per-node`.
@@ -213,19 +231,24 @@ pub fn check_reset(
 ) -> Result<(), DiscardRefusal> {
     let Some((service, slot)) = member_of(view, volume) else { return Ok(()) };
     let name = &service.spec.annotations.name;
-    let answers = |id: NodeId| view.node(&id).is_some_and(|it| it.status.state == NodeState::Ready);
-    let tasks = view.tasks_in_slot(&service.id, slot).filter(|it| it.node.is_some_and(answers));
-    for task in tasks.filter(|it| it.wanted() && it.status.is_healthy()) {
-        let over = match check_disruption(view, &[stop_order(task, Reason::Restarted)], now) {
-            Err(over) => Some(Box::new(over)),
-            Ok(_) if task.passes_readiness() => None,
-            Ok(_) => continue,
-        };
+    let is_ready =
+        |id: NodeId| view.node(&id).is_some_and(|node| node.status.state == NodeState::Ready);
+    for task in view.tasks_in_slot(&service.id, slot) {
+        let is_healthy =
+            task.node.is_some_and(is_ready) && task.wanted() && task.status.is_healthy();
+        if !is_healthy {
+            continue;
+        }
+        let over_budget = check_disruption(view, &[stop_order(task, Reason::Restarted)], now).err();
+        // The budget allows the stop, and the member doesn't look like a primary.
+        if over_budget.is_none() && !task.passes_readiness() {
+            continue;
+        }
         return Err(DiscardRefusal::HealthyMember {
             volume: volume.name().to_owned(),
             service: name.to_owned(),
             slot,
-            over,
+            over: over_budget.map(Box::new),
             command: service.spec.annotations.stop_command(),
         });
     }
@@ -256,8 +279,10 @@ pub(crate) fn members_by_node<'v>(
     }
     let tasks = view.tasks_in_slots(&service.id, 1, MAX_SLOTS).filter(|it| it.wanted());
     for slot in BTreeSet::from_iter(tasks.map(|it| it.slot)) {
-        let volume = own_volumes(view, service, slot).into_iter().find(|it| it.copy.has_data());
-        if let Some((node, volume)) = volume.and_then(|it| Some((it.node?, it))) {
+        let mut volumes = own_volumes(view, service, slot).into_iter();
+        if let Some(volume) = volumes.find(|volume| volume.copy.has_data())
+            && let Some(node) = volume.node
+        {
             all.entry(node).or_default().push((slot, volume));
         }
     }
@@ -271,11 +296,14 @@ pub(crate) fn planned_volumes(
     spec: &ServiceSpec,
 ) -> BTreeSet<String> {
     let mounter = Mounter::of_spec(id, spec);
-    let slots =
-        concurrency(spec).map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks));
+    let slots = match concurrency(spec) {
+        Some(tasks) => slot_numbers(view, id, spec, tasks),
+        None => vec![0],
+    };
     slots.into_iter().flat_map(|slot| mounter.planned_in(view, slot)).map(|it| it.name).collect()
 }
 
+/// Whether the volume of that name has recorded data, or any node reports a copy of it.
 pub(crate) fn has_data(view: &Snapshot, volume: &str) -> bool {
     view.volume_by_name(volume).is_some_and(|it| it.copy.has_data())
         || view.nodes_reporting(volume).next().is_some()

@@ -20,7 +20,10 @@ pub(crate) fn orphaned_writer<'v>(
     let has_joined =
         |node: &Node| node.status.state == NodeState::Ready && reports_current_copy(node, volume);
     let writer = volume.activity.orphaned_writer.as_ref()?;
-    (!view.nodes_reporting(volume.name()).any(has_joined)).then_some(writer)
+    if view.nodes_reporting(volume.name()).any(has_joined) {
+        return None;
+    }
+    Some(writer)
 }
 
 /// The time from which the volume is fenced: the lease of its orphaned writer has expired.
@@ -47,12 +50,11 @@ pub fn check_orphaned_writer(
     volume: &Volume,
     now: ClusterTime,
 ) -> Result<(), OperationFault> {
-    match orphaned_writer(view, volume) {
-        Some(writer) if orphan_fenced_at(view, volume)? > now => {
-            Err(orphan_needs_force(view, volume, writer))
-        }
-        _ => Ok(()),
+    let Some(writer) = orphaned_writer(view, volume) else { return Ok(()) };
+    if now < orphan_fenced_at(view, volume)? {
+        return Err(orphan_needs_force(view, volume, writer));
     }
+    Ok(())
 }
 
 pub(super) fn orphan_needs_force(

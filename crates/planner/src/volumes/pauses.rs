@@ -21,6 +21,7 @@ pub fn announced_pauses(view: &Snapshot) -> Vec<AnnouncedPause> {
     all
 }
 
+/// The pause of a volume on a node, with the stacks and networks of the tasks that it freezes.
 fn describe(view: &Snapshot, node: &Node, volume: &ReportedVolume) -> AnnouncedPause {
     let is_frozen = |task: &Task| task.may_run() && task.mounts_volume(&volume.name);
     // All services with a published port are on the ingress network, but they don't call each other there.

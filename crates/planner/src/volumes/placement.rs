@@ -76,6 +76,7 @@ impl TaskVolumes {
     }
 }
 
+/// The nodes that suit a task with these `mounts`, before its own host folders narrow them.
 fn rule(
     view: &Snapshot,
     template: &Template,
@@ -94,9 +95,11 @@ fn rule(
     if !singles.is_empty() {
         return group(view, template, slot, singles, new);
     }
+    // A global task is created for its node.
     if template.global {
         return Ok(VolumeRule::Any);
     }
+    // A user has created a volume with options on some nodes.
     if let Some(prepared) = volumes().find_map(|volume| prepared_nodes(view, volume)) {
         return Ok(prepared);
     }
@@ -120,41 +123,43 @@ fn prepared_nodes(view: &Snapshot, volume: &Volume) -> Option<VolumeRule> {
     (!nodes.is_empty()).then(|| VolumeRule::Among { volume: name.to_owned(), nodes })
 }
 
-/// The rule for the node that has some of these volumes; `None` if none of them has a node yet.
+/// The rule for the node that has some of these volumes; `None` if none of them has a node yet. Fails if one
+/// of them can't be used now, or if they are on different nodes.
 fn pinned(
     view: &Snapshot,
     volumes: &[&Volume],
     suitable: impl Fn(&Node) -> bool,
     new: &NewBindings,
 ) -> Result<Option<VolumeRule>, TaskFault> {
-    let mut found: Option<(&Volume, &Node)> = None;
-    for volume in volumes {
+    let mut first_placed: Option<(&Volume, &Node)> = None;
+    for &volume in volumes {
         if let Some(operation) = volume.blocking_operation() {
             return Err(TaskFault::AwaitsVolumeOperation {
                 volume: volume.name().to_owned(),
                 operation: operation.kind.as_str().to_owned(),
             });
         }
+        // A fork's volume must not start empty before its data is copied.
         if volume.annotations.fields.fork.is_some() && volume.copy == CurrentCopy::Initial {
             let stack = volume.stack.clone();
             return Err(TaskFault::ForkNotCopied { volume: volume.name().to_owned(), stack });
         }
-        let node = match new.get(volume.name()) {
-            Some(node) => view.node(node).map(AsRef::as_ref),
-            None => locate(view, volume, &suitable).map_err(|it| unusable(volume, &it))?,
+        let located: Option<&Node> = match new.get(volume.name()) {
+            // This plan has just chosen its node.
+            Some(id) => view.node(id).map(AsRef::as_ref),
+            None => locate(view, volume, &suitable).map_err(|fault| unusable(volume, &fault))?,
         };
-        match (found, node) {
-            (None, Some(node)) => found = Some((volume, node)),
-            (Some((first, at)), Some(node)) if at.id != node.id => {
-                return Err(on_different_nodes((first.name(), at), (volume.name(), node)));
-            }
-            _ => {}
+        let Some(node) = located else { continue };
+        let (first, first_node) = *first_placed.get_or_insert((volume, node));
+        if first_node.id != node.id {
+            return Err(on_different_nodes((first.name(), first_node), (volume.name(), node)));
         }
     }
-    Ok(found.map(|(volume, node)| VolumeRule::Pinned {
+    let Some((volume, node)) = first_placed else { return Ok(None) };
+    Ok(Some(VolumeRule::Pinned {
         node: node.id,
         tie: Tie::volume(volume.name(), hostname(node)),
-        problem: unavailable(view, volume, node).map(|it| unusable(volume, &it)),
+        problem: unavailable(view, volume, node).map(|fault| unusable(volume, &fault)),
     }))
 }
 
@@ -191,9 +196,11 @@ fn group(
         members.iter().all(|member| suits(&member.spec, node))
             && anchors.iter().all(|anchor| *anchor == node.id)
     };
+    // A volume of another member already has a node.
     if let Some(pinned) = pinned(view, &Vec::from_iter(&volumes), suits_all, new)? {
         return Ok(pinned);
     }
+    // A member's host folders have one.
     if let Some(tied) = folders::group_rule(view, &members, suits_all, new) {
         return Ok(tied);
     }
@@ -210,21 +217,33 @@ fn group(
         held: BTreeMap::new(),
     };
     group.services.sort();
+    add_resources(view, &mut group, &members, &volumes, slot);
+    Ok(VolumeRule::Group(group))
+}
+
+/// Adds up what the `members` reserve and what their tasks already hold, and drops the nodes that lack the
+/// generic resources for all of them.
+fn add_resources(
+    view: &Snapshot,
+    group: &mut Group,
+    members: &[&Service],
+    volumes: &[Volume],
+    slot: u64,
+) {
     let mut counts = Vec::new();
-    for member in &members {
-        let count = i64::try_from(task_count(member, &volumes)).unwrap_or(i64::MAX);
-        add_needed(&mut group, member, count);
+    for member in members {
+        let count = i64::try_from(task_count(member, volumes)).unwrap_or(i64::MAX);
+        add_needed(group, member, count);
         counts.push((&member.spec.task, count));
-        let has_all_slots = shares_among_slots(member, &volumes);
+        let has_all_slots = shares_among_slots(member, volumes);
         for task in view.tasks_of_service(&member.id).filter(|task| task.may_run()) {
             if has_all_slots || task.slot == slot {
-                add_held(&mut group, task);
+                add_held(group, task);
             }
         }
     }
     let has_units = |node: &Node| generic::has_units(&counts, &node.description);
     group.nodes.retain(|id| view.node(id).is_some_and(|node| has_units(node)));
-    Ok(VolumeRule::Group(group))
 }
 
 /// Whether all slots of the service mount one of the volumes, and so must run on one node.
@@ -300,22 +319,31 @@ pub fn image_volumes(
     let mut changes = Vec::new();
     let mut mounts = Vec::new();
     for mount in paths.iter().map(|path| mounter.anonymous(path, task.slot)) {
-        let volume = view.volume_by_name(&mount.name).map(|it| Volume::clone(it));
-        let volume = volume.unwrap_or_else(|| {
-            let volume = new_volume(view, ids.draw(), &mounter, task.slot, &mount);
-            changes.push(Change::CreateVolume(Box::new(volume.clone())));
-            volume
-        });
+        let volume = match view.volume_by_name(&mount.name) {
+            Some(tracked) => Volume::clone(tracked),
+            None => {
+                let created = new_volume(view, ids.draw(), &mounter, task.slot, &mount);
+                changes.push(Change::CreateVolume(Box::new(created.clone())));
+                created
+            }
+        };
         // If a new volume has pre-existing data, the rejection must still create it: the scheduler then
         // places the next task accordingly.
-        let node = locate(view, &volume, |_| true).map(|node| node.map(|it| it.id));
-        if node.as_ref().is_ok_and(|node| node.is_none() || *node == task.node) {
+        let is_usable_here = match locate(view, &volume, |_| true) {
+            Ok(Some(node)) => task.node == Some(node.id),
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        if is_usable_here {
             mounts.push(mount.mount());
         }
     }
-    if view.service(&mounter.id).is_some_and(|it| !it.deployer.is_empty()) {
-        view.effects(&changes).and_then(|(after, events)| view.check_quota(&after, &events))?;
+    // The volumes of a deployer's service count towards a quota.
+    if view.service(&mounter.id).is_some_and(|service| !service.deployer.is_empty()) {
+        let (after, events) = view.effects(&changes)?;
+        view.check_quota(&after, &events)?;
     }
+    // The task gets all of the volumes or none.
     if mounts.len() == paths.len() {
         changes.push(Change::AddTaskVolumes(task.id, mounts));
     }

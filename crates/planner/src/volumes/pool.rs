@@ -97,9 +97,16 @@ impl<'v> VolumeGroup<'v> {
 /// The volumes whose conversion is due or running.
 #[must_use]
 pub fn pending_conversions(view: &Snapshot) -> BTreeMap<VolumeId, &Volume> {
-    let choosing = view.volumes().filter(|it| chooses_storage(it) && !view.is_drill());
-    let pending = choosing.flat_map(|it| VolumeGroup::of(view, it).to_convert(view));
-    pending.map(|it| (it.id, it)).collect()
+    let mut pending = BTreeMap::new();
+    if view.is_drill() {
+        return pending;
+    }
+    for volume in view.volumes().filter(|volume| chooses_storage(volume)) {
+        for member in VolumeGroup::of(view, volume).to_convert(view) {
+            pending.insert(member.id, member);
+        }
+    }
+    pending
 }
 
 /// Announces each volume that has to leave its pool in `after`, but not in `before`.
@@ -121,21 +128,25 @@ pub fn departures(before: &Snapshot, after: &Snapshot) -> Vec<String> {
 
 /// Announces the conversion of a volume whose group now needs the pool; `None` if it has no plain data.
 pub(super) fn announcement(view: &Snapshot, name: &str) -> Option<Notice> {
-    let mut copies = view.nodes_reporting(name).filter_map(|node| node.volume(name));
-    let has_plain_data = match view.volume_by_name(name) {
-        Some(volume)
-            if volume.copy != CurrentCopy::Initial || volume.scope == VolumeScope::PerNode =>
-        {
-            is_plain(view, volume)
-        }
-        _ => copies.any(|it| !it.is_pooled),
-    };
-    has_plain_data.then(|| {
-        Notice::about(name, |name| {
-            format!(
-                "snapshots need volume {name} in its node's pool: Swarm copies it there while its \
+    if !has_plain_data(view, name) {
+        return None;
+    }
+    Some(Notice::about(name, |name| {
+        format!(
+            "snapshots need volume {name} in its node's pool: Swarm copies it there while its \
              services run, and then stops them once for a short time"
-            )
-        })
-    })
+        )
+    }))
+}
+
+/// Whether the data of the volume of that name is in a plain directory.
+fn has_plain_data(view: &Snapshot, name: &str) -> bool {
+    if let Some(volume) = view.volume_by_name(name)
+        && (volume.copy != CurrentCopy::Initial || volume.scope == VolumeScope::PerNode)
+    {
+        return is_plain(view, volume);
+    }
+    // No task has used the volume yet, so any existing copy may become the current one.
+    let mut copies = view.nodes_reporting(name).filter_map(|node| node.volume(name));
+    copies.any(|copy| !copy.is_pooled)
 }

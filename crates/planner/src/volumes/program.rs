@@ -23,6 +23,7 @@ pub(super) enum Program {
 }
 
 impl Program {
+    /// The name of the service's image, and for a build also the service's name in its compose file.
     pub(super) fn of(service: &Service) -> Vec<Self> {
         let annotations = &service.spec.annotations;
         let key = annotations.name.strip_prefix(&format!("{}_", annotations.stack()));
@@ -124,6 +125,7 @@ fn image_name(service: &Service) -> Option<String> {
     program_name(service.spec.image())
 }
 
+/// Whether the service's image was built for it from its compose file.
 fn is_build(service: &Service) -> bool {
     let annotations = &service.spec.annotations;
     // With `--images-from`, only the name in the files is the service's own.

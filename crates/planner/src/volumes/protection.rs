@@ -22,8 +22,10 @@ impl Protection {
         let drops_schedule = old.schedule.is_some() && new.schedule.is_none();
         let drops_command = old.before.is_some() && new.before.is_none();
         let drops_failover = old.auto_failover.is_some() && new.auto_failover.is_none();
-        let retention = new.retention.unwrap_or_default();
-        let keeps_less = old.retention.unwrap_or_default().union(retention) != retention;
+        let old_retention = old.retention.unwrap_or_default();
+        let new_retention = new.retention.unwrap_or_default();
+        // The old rules keep some backups that the new ones don't.
+        let keeps_less = old_retention.union(new_retention) != new_retention;
         let all = [
             (Self::Schedule, drops_schedule),
             (Self::Retention, keeps_less && !drops_schedule),

@@ -25,10 +25,11 @@ pub(crate) enum Recovery {
 }
 
 impl Recovery {
+    /// The best source for the volume's data; `None` if it has none.
     pub(crate) fn of(view: &Snapshot, volume: &Volume) -> Option<Self> {
-        let standby = volume.activity.standby_unless_older();
-        if standby
-            .is_some_and(|it| !view.is_down(it.node) && standby_problem(view, volume).is_none())
+        if let Some(standby) = volume.activity.standby_unless_older()
+            && !view.is_down(standby.node)
+            && standby_problem(view, volume).is_none()
         {
             return Some(Self::Standby);
         }
@@ -49,7 +50,8 @@ impl Recovery {
         Remedy::losing(Loss::RecentWrites, self.advice(view, volume, ""), cost)
     }
 
-    /// `force_flag` follows the subcommand that replaces the current copy.
+    /// The command that continues with this data. `force_flag` is ` --force` or empty, and follows the subcommand
+    /// that replaces the current copy.
     fn advice(self, view: &Snapshot, volume: &Volume, force_flag: &str) -> String {
         let name = volume.name();
         let backup = volume.activity.last_backup.as_ref();
@@ -82,12 +84,10 @@ fn former_standby_with_history(view: &Snapshot, volume: &Volume) -> Option<NodeI
     }
     let former = volume.activity.superseded.iter().rfind(|copy| {
         // Of the copies that wait for a round, only standby copies have a name.
-        copy.awaits_round
-            && !copy.name.is_empty()
-            && !copy.is_unfinished
-            && Some(copy.node) != volume.node
-            && view.node(&copy.node).is_some()
-            && !view.is_down(copy.node)
+        let was_standby = copy.awaits_round && !copy.name.is_empty() && !copy.is_unfinished;
+        let is_elsewhere = Some(copy.node) != volume.node;
+        let is_reachable = view.node(&copy.node).is_some() && !view.is_down(copy.node);
+        was_standby && is_elsewhere && is_reachable
     });
     former.map(|it| it.node)
 }
@@ -128,9 +128,10 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
         let Some(recovery) = recovery else { continue };
         // One command recovers a group. A second failover would move the group again.
         let group = VolumeGroup::of(view, volume).volumes.into_iter();
-        let included = group.filter(|it| match recovery {
+        let included = group.filter(|member| match recovery {
             Recovery::Standby | Recovery::History(_) => true,
-            Recovery::Backup => it.policy().path.is_none(),
+            // The backup of a volume with a path is only a dump.
+            Recovery::Backup => member.policy().path.is_none(),
             Recovery::Dump => false,
         });
         covered.extend(included.map(|it| it.id));
@@ -174,6 +175,7 @@ pub(super) fn replacement_remedy(view: &Snapshot, volume: &Volume) -> Option<Rem
     Some(Remedy::losing(Loss::RecentWrites, replacement(view, volume)?, cost))
 }
 
+/// Whether the volume has a node, but that is down or can't provide the data.
 fn is_lost(view: &Snapshot, volume: &Volume) -> bool {
     volume.node.is_some_and(|node| view.is_down(node) || locate(view, volume, |_| true).is_err())
 }
@@ -181,9 +183,10 @@ fn is_lost(view: &Snapshot, volume: &Volume) -> bool {
 /// As [`member_of`], if a member on another node is healthy. An empty member gets its data from there.
 fn replaceable<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
     let (service, slot) = member_of(view, volume)?;
-    let mut others = view.tasks_of_service(&service.id).filter(|it| it.slot != slot && it.wanted());
-    let has_source =
-        others.any(|it| it.node != volume.node && it.status.is_healthy() && !view.is_lost(it));
+    let has_source = view.tasks_of_service(&service.id).any(|task| {
+        let is_elsewhere = task.slot != slot && task.node != volume.node;
+        is_elsewhere && task.wanted() && task.status.is_healthy() && !view.is_lost(task)
+    });
     has_source.then_some((service, slot))
 }
 

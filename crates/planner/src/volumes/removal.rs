@@ -34,14 +34,18 @@ pub fn release_volume(
             && matches!(&it.copy, CurrentCopy::Adopted(source) if source == name)
     });
     let volume = adopter.or_else(|| view.volume_by_name(name)).map(AsRef::as_ref);
-    let is_current = volume.is_some_and(|it| adopter.is_some() || is_current(view, it, node, copy));
-    let referrers = check_referrers(view, Some(node), name, volume, removal);
-    let is_needed = referrers.is_err();
-    let has_data = is_current || volume.is_some_and(|volume| awaits_adoption(volume, copy));
-    // A user may remove any other copy by name, even while services use the volume.
-    let mut warnings = if removal == Removal::Named && !has_data { Vec::new() } else { referrers? };
+    let is_current_copy =
+        adopter.is_some() || volume.is_some_and(|volume| is_current(view, volume, node, copy));
+    let has_data = is_current_copy || volume.is_some_and(|volume| awaits_adoption(volume, copy));
+
+    let usage = check_referrers(view, Some(node), name, volume, removal);
+    let is_unused = usage.is_ok();
+    // A user may remove a copy without the volume's data by name, even while services use the volume.
+    let mut warnings = if removal == Removal::Named && !has_data { Vec::new() } else { usage? };
+
+    // A prune spares a copy that was once a volume's, because it may have data that no other copy has.
     let is_stale = match volume {
-        Some(volume) => volume.scope == VolumeScope::Single && !is_current,
+        Some(volume) => volume.scope == VolumeScope::Single && !is_current_copy,
         None => copy.mark.is_some(),
     };
     if is_stale && removal == Removal::Prune {
@@ -49,13 +53,14 @@ pub fn release_volume(
     }
     let Some(volume) = volume else { return Ok((None, warnings)) };
     // The managers forget a `single` volume with its current copy, and an unused `per-node` one with its last.
-    let is_unused_per_node = volume.scope == VolumeScope::PerNode && !is_needed;
-    let is_last = is_unused_per_node && view.nodes_reporting(name).all(|it| it.id == node.id);
-    if !is_current && !is_last {
-        return Ok((None, warnings));
+    let is_last_unused_copy = volume.scope == VolumeScope::PerNode
+        && is_unused
+        && view.nodes_reporting(name).all(|holder| holder.id == node.id);
+    if is_current_copy || is_last_unused_copy {
+        warnings.extend(other_copies(view, volume, node, name));
+        return Ok((Some(Change::RemoveVolume(volume.id)), warnings));
     }
-    warnings.extend(other_copies(view, volume, node, name));
-    Ok((Some(Change::RemoveVolume(volume.id)), warnings))
+    Ok((None, warnings))
 }
 
 /// The refusal for a copy that a running operation writes or reads.
@@ -101,6 +106,8 @@ pub fn forget_volume(view: &Snapshot, volume: &Volume) -> Result<Vec<String>, Di
     check_referrers(view, None, volume.name(), Some(volume), Removal::Named)
 }
 
+/// Refuses if something that mounts the volume forbids this kind of `removal`, and otherwise returns warnings.
+/// `node` has the copy of that `name`, and `volume` is its record, if there is one.
 fn check_referrers(
     view: &Snapshot,
     node: Option<&Node>,
@@ -129,8 +136,9 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
             !volume.is_other_copy(Some(home), home, &copy.name)
         }
         Some(_) => volume.is_current_copy(node.id, &copy.name, copy.mark),
+        // No node is bound yet, so the first task would use the only copy there is.
         None => {
-            let is_only = view.nodes_reporting(volume.name()).all(|it| it.id == node.id);
+            let is_only = view.nodes_reporting(volume.name()).all(|holder| holder.id == node.id);
             let is_own = copy.mark.is_none_or(|mark| mark.volume == volume.id);
             volume.copy == CurrentCopy::Initial && is_only && is_own
         }
@@ -158,9 +166,10 @@ fn is_mounted(
         // The node itself refuses while a container mounts the copy. It knows that before the managers.
         Referrer::Task(_) => return false,
     };
+    // A copy that the managers don't track goes by its own name, in the first slot.
     let tracked_name = volume.map_or(name, |volume| volume.name());
     let slot = volume.map_or(1, |volume| volume.slot);
-    let is_tracked = match removal {
+    let needs_volume = match removal {
         Removal::Named => {
             let is_declared = |path| mounter.anonymous(path, slot).name == tracked_name;
             let is_of_image = || {
@@ -171,14 +180,15 @@ fn is_mounted(
         }
         Removal::Prune => mounter.has_volume(view, tracked_name, slot),
     };
-    if is_tracked {
+    if needs_volume {
         return true;
     }
     // The placeholders of a mount may give that name on this node.
     node.is_some_and(|node| slots_in(name).any(|slot| mounter.names_on(node, name, slot)))
 }
 
-/// The slots for which a template could give that name: 1, and each number at the end of its digits.
+/// The slots for which a template could give that name: each ending of each number in it, and 1. For `db12`,
+/// these are 12, 2 and 1.
 pub(super) fn slots_in(name: &str) -> impl Iterator<Item = u64> {
     let numbers = name.split(|letter: char| !letter.is_ascii_digit());
     let endings = numbers.flat_map(|digits| (0..digits.len()).filter_map(|at| digits.get(at..)));

@@ -9,9 +9,11 @@ use swarm_types::object::volume_operation::{OperationKind, OperationOutcome, Vol
 /// Why the cluster saves no backups; `None` if it does, or has no repository.
 #[must_use]
 pub fn repository_refusal(view: &Snapshot) -> Option<CopyFault> {
-    let cluster = view.cluster().filter(|it| it.spec.backup.is_some())?;
+    let cluster = view.cluster().filter(|cluster| cluster.spec.backup.is_some())?;
+    if cluster.is_drill {
+        return Some(CopyFault::Drill);
+    }
     Some(match cluster.repository.state {
-        _ if cluster.is_drill => CopyFault::Drill,
         RepositoryState::Unclaimed => CopyFault::Unclaimed,
         RepositoryState::Foreign => CopyFault::Foreign,
         RepositoryState::Missing => CopyFault::Vanished,
@@ -34,9 +36,13 @@ pub(super) fn record_damage(
     let damaged = &mut activity.damaged_snapshot;
     match outcome.kind {
         Restore | RestoreAs => {
-            let source = operation.backup_source().filter(|source| source.volume == volume.name());
-            let restored = source.map(|source| source.id.as_str()).unwrap_or_default();
-            if shows_damage(volume, outcome) && !restored.is_empty() {
+            let Some(source) = operation.backup_source() else { return };
+            let restored = source.id.as_str();
+            // Only a named snapshot of this volume's own repository says something about its damage.
+            if source.volume != volume.name() || restored.is_empty() {
+                return;
+            }
+            if shows_damage(volume, outcome) {
                 restored.clone_into(damaged);
             } else if has_succeeded && !has_failed_check && *damaged == restored {
                 // The damaged snapshot can be read again, and no check has found other damage.

@@ -69,6 +69,7 @@ pub(crate) fn review_declared(
         None => Vec::new(),
     };
     let has_files = declarer.is_some_and(|declarer| declarer.files.is_some());
+    // A deploy's files declare all labels. Any other change may show labels that the volume doesn't get.
     let notices = match old {
         Some(old) if !has_files => kept_labels(view, id, old, new, &declarations),
         _ => Vec::new(),
@@ -93,6 +94,8 @@ pub(crate) fn review_kept(
     review(view, service.id, Some(spec), spec, declarations)
 }
 
+/// Refuses a fault that only the `new` spec has. Otherwise returns the changes for the `declarations`, and the
+/// warnings that the `old` spec lacks.
 fn review(
     view: &Snapshot,
     id: ServiceId,
@@ -102,8 +105,10 @@ fn review(
 ) -> Result<VolumeReview, VolumeRefusal> {
     let found = Findings::of(view, id, new, &declarations, 1);
     // A warning is not new only because a scale-down removes the slots before its own.
-    let known = old.map(|old| Findings::of(view, id, old, &[], found.last_warned_slot));
-    let known = known.unwrap_or_default();
+    let known = match old {
+        Some(old) => Findings::of(view, id, old, &[], found.last_warned_slot),
+        None => Findings::default(),
+    };
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
         return Err(error);
     }
@@ -171,6 +176,7 @@ fn options_on_tracked(view: &Snapshot, name: &str) -> Option<VolumeRefusal> {
         .then(|| VolumeRefusal::OptionsOnData { volume: name.to_owned() })
 }
 
+/// The errors and warnings about the volumes of one spec.
 #[derive(Default)]
 struct Findings {
     errors: Vec<VolumeRefusal>,
@@ -180,6 +186,7 @@ struct Findings {
 }
 
 impl Findings {
+    /// Checks the spec's volumes in all of its slots, and warns of those up to `last_warned_slot`.
     fn of(
         view: &Snapshot,
         id: ServiceId,
@@ -196,52 +203,76 @@ impl Findings {
             }
         }
         findings.ephemeral(view, &mounter, spec);
+        // The other checks are about volumes, and the spec has none.
         if !mounter.may_have_volumes(view) && mounter.planned_in(view, 1).is_empty() {
             return findings;
         }
         findings.errors.extend(ineffective_labels(view, &mounter));
-        let slots = concurrency(spec)
-            .map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks.max(1)));
+        let slots = match concurrency(spec) {
+            // A service without replicas is checked as if it had one.
+            Some(tasks) => slot_numbers(view, id, spec, tasks.max(1)),
+            // The tasks of a global service have slot 0.
+            None => vec![0],
+        };
         let first_slot = slots.first().copied().unwrap_or(0);
         findings.last_warned_slot = last_warned_slot.max(first_slot);
         findings.anonymous(view, &mounter, first_slot);
         let mut seen = BTreeSet::new();
         for slot in slots {
-            let unmanaged = mounter.unmanaged_in(slot);
-            findings.errors.extend(unmanaged.iter().filter_map(|it| options_on_tracked(view, it)));
-            let mounts = effective_mounts(view, &mounter, slot, declarations);
-            // Earlier slots mount the same volumes.
-            if mounts.iter().all(|mount| seen.contains(&mount.name)) {
-                continue;
-            }
-            let warns = slot <= findings.last_warned_slot;
-            let mut first_placed: Option<(&str, &Node)> = None;
-            let mut singles = Vec::new();
-            for mount in &mounts {
-                let (scope, node) = scope_and_node(view, mounter, spec, slot, mount, declarations);
-                if scope == VolumeScope::Single && warns {
-                    singles.push(mount);
-                }
-                // One task can't mount volumes whose data is on different nodes.
-                if let Some(node) = node {
-                    let first = *first_placed.get_or_insert((&mount.name, node));
-                    if first.1.id != node.id {
-                        findings.errors.push(split_group(view, first, (&mount.name, node)));
-                    }
-                }
-                if !seen.insert(mount.name.clone()) {
-                    continue;
-                }
-                findings.any_scope(view, spec, mount, scope, slot);
-                match scope {
-                    VolumeScope::Single => findings.single(view, &mounter, spec, mount, node, slot),
-                    VolumeScope::PerNode => findings.per_node(view, &mounter, spec, mount),
-                }
-            }
-            findings.warnings.extend(conversions(view, &mounts));
-            findings.failovers(view, spec, &mounts, &singles);
+            findings.in_slot(view, mounter, spec, slot, declarations, &mut seen);
         }
         findings
+    }
+
+    /// Checks the volumes of one slot. `seen` collects the names of the checked volumes, so that one which
+    /// several slots mount is reported once.
+    fn in_slot(
+        &mut self,
+        view: &Snapshot,
+        mounter: Mounter<'_>,
+        spec: &ServiceSpec,
+        slot: u64,
+        declarations: &[Declaration<'_>],
+        seen: &mut BTreeSet<String>,
+    ) {
+        let unmanaged = mounter.unmanaged_in(slot);
+        self.errors.extend(unmanaged.iter().filter_map(|name| options_on_tracked(view, name)));
+        let mounts = effective_mounts(view, &mounter, slot, declarations);
+        // Earlier slots mount the same volumes.
+        if mounts.iter().all(|mount| seen.contains(&mount.name)) {
+            return;
+        }
+        let mut first_placed: Option<(&str, &Node)> = None;
+        let mut singles = Vec::new();
+        for mount in &mounts {
+            let (scope, node) = scope_and_node(view, mounter, spec, slot, mount, declarations);
+            if scope == VolumeScope::Single {
+                singles.push(mount);
+            }
+            // One task can't mount volumes whose data is on different nodes.
+            if let Some(node) = node {
+                let (first_name, first_node) = *first_placed.get_or_insert((&mount.name, node));
+                if first_node.id != node.id {
+                    self.errors.push(split_group(
+                        view,
+                        (first_name, first_node),
+                        (&mount.name, node),
+                    ));
+                }
+            }
+            if !seen.insert(mount.name.clone()) {
+                continue;
+            }
+            self.any_scope(view, spec, mount, scope, slot);
+            match scope {
+                VolumeScope::Single => self.single(view, &mounter, spec, mount, node, slot),
+                VolumeScope::PerNode => self.per_node(view, &mounter, spec, mount),
+            }
+        }
+        self.warnings.extend(conversions(view, &mounts));
+        if slot <= self.last_warned_slot {
+            self.failovers(view, spec, &mounts, &singles);
+        }
     }
 
     /// The checks of a mount that are the same for both scopes.
@@ -294,15 +325,17 @@ impl Findings {
             return;
         }
         let first_slot = if mounter.is_global { 0 } else { 1 };
-        let kept = mounter.planned_in(view, first_slot);
-        paths.retain(|path| kept.iter().all(|it| it.target != *path));
+        // A path that gets a tracked volume keeps its data.
+        let tracked = mounter.planned_in(view, first_slot);
+        paths.retain(|path| !tracked.iter().any(|mount| mount.target == *path));
         let warning = TaskWarning::of_unmounted(paths.into_iter().map(str::to_owned).collect());
         let name = &spec.annotations.name;
         self.warnings
             .extend(warning.map(|it| Notice::about(name, |name| format!("service {name}: {it}"))));
     }
 
-    /// Warns of anonymous volumes whose data the tasks of a slot will not see again.
+    /// Warns of anonymous volumes whose data the tasks of a slot will not see again: those that go with their
+    /// task, and those that another mount now hides.
     fn anonymous(&mut self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) {
         let service = &mounter.annotations.name;
         let tracked = mounter.in_slot(view, slot);
@@ -318,7 +351,9 @@ impl Findings {
         }
         for path in mounter.anonymous_paths(view, slot) {
             let name = mounter.anonymous(path, slot).name;
-            if !mounter.mount_at(path).is_some_and(|it| !is_anonymous(it) && it.source != name) {
+            let Some(mount) = mounter.mount_at(path) else { continue };
+            // The mount is that same volume, without a name or by its name.
+            if is_anonymous(mount) || mount.source == name {
                 continue;
             }
             // A copy would overwrite the files of any source that isn't known to be new.
@@ -334,6 +369,7 @@ impl Findings {
         }
     }
 
+    /// Refuses a `per-node` volume of a member. Warns of one that has that scope without having asked for it.
     fn per_node(
         &mut self,
         view: &Snapshot,
@@ -357,6 +393,8 @@ impl Findings {
         }
     }
 
+    /// Checks that the service's tasks can run on the one node of a `single` volume, and tells the user that they
+    /// are tied to it. `node` has the data, if that is known.
     fn single(
         &mut self,
         view: &Snapshot,
@@ -367,11 +405,12 @@ impl Findings {
         slot: u64,
     ) {
         let name = &mount.name;
-        let per_node = format!("give the volume the label {SCOPE_LABEL}=per-node");
         let Some(tasks) = concurrency(spec) else {
-            return self.errors.push(VolumeRefusal::SingleInGlobal { volume: name.to_owned() });
+            self.errors.push(VolumeRefusal::SingleInGlobal { volume: name.to_owned() });
+            return;
         };
-        if let Some(node) = node.filter(|it| !constraint::met(&spec.task.placement.constraints, it))
+        if let Some(node) = node
+            && !constraint::met(&spec.task.placement.constraints, node)
         {
             self.errors.push(VolumeRefusal::DataExcluded {
                 host: hostname(node).to_owned(),
@@ -392,17 +431,22 @@ impl Findings {
                 None => self.warnings.push(shared),
             }
         }
-        if slot > self.last_warned_slot || failover_policy(view, mount).auto_failover.is_some() {
+        if slot > self.last_warned_slot {
             return;
         }
-        let place = node.map_or_else(
-            || "stays on the node of its first task".to_owned(),
-            |node| format!("is on {}", hostname(node)),
-        );
+        // With an automatic failover, the tasks don't wait for a node that is down.
+        if failover_policy(view, mount).auto_failover.is_some() {
+            return;
+        }
+        let place = match node {
+            Some(node) => format!("is on {}", hostname(node)),
+            None => "stays on the node of its first task".to_owned(),
+        };
+        // A member's volume can't be `per-node`.
         let advice = if spec.has_slot_volumes() && !is_shared_by_slots(mounter, name) {
             String::new()
         } else {
-            format!("; for a cache, {per_node}")
+            format!("; for a cache, give the volume the label {SCOPE_LABEL}=per-node")
         };
         self.warnings.push(Notice::about(name, |name| format!(
             "volume {name} {place}: tasks run only there, and wait while that node is down{advice}"
@@ -427,6 +471,7 @@ fn scope_and_node<'v>(
 ) -> (VolumeScope, Option<&'v Node>) {
     let suitable = |node: &Node| suits(spec, node);
     let Some(volume) = view.volume_by_name(&mount.name) else {
+        // The first task will create the volume. `spec` takes the place of the service's stored spec.
         let users = users_of(view, &mount.name, slot);
         let others = users.iter().filter(|service| service.id != mounter.id);
         let others = others.map(|service| (Mounter::of_service(service), &service.spec));
@@ -437,6 +482,7 @@ fn scope_and_node<'v>(
         return (scope, discover(view, &mount.name, None, suitable).ok().flatten());
     };
     let declaration = declarations.iter().find(|it| it.volume.id == volume.id);
+    // This request changes the scope.
     if let Some(scope) = declaration.and_then(Declaration::new_scope) {
         return (scope, None);
     }

@@ -70,21 +70,26 @@ pub(crate) fn first_round_delayed_until(
     initializes_until(view, volume, volume.policy().standby?.min(INIT_PERIOD), now)
 }
 
-/// The time after `now` at which the tasks of a new volume will have been healthy for `period`.
+/// The time after `now` at which the tasks of a new volume will have been healthy for `period`, at most
+/// [`MAX_FIRST_DELAY`] after its creation.
 pub(super) fn initializes_until(
     view: &Snapshot,
     volume: &Volume,
     period: Duration,
     now: ClusterTime,
 ) -> Option<ClusterTime> {
+    // A volume whose copy was replaced, or that has had a round, is no longer new.
     if volume.generation > 1 || volume.activity.standby.is_some() {
         return None;
     }
-    let tasks = view.tasks_mounting(volume.name()).filter(|it| it.may_run());
-    let healthy_since =
-        tasks.map(|it| if it.status.is_healthy() { it.status.applied_at } else { now }).max();
-    let latest = volume.meta.created_at.after(MAX_FIRST_DELAY);
-    let until = healthy_since.unwrap_or(now).after(period).min(latest);
+    // The period starts no earlier than now while a task isn't healthy, or none runs.
+    let tasks = view.tasks_mounting(volume.name()).filter(|task| task.may_run());
+    let healthy_since = tasks
+        .map(|task| if task.status.is_healthy() { task.status.applied_at } else { now })
+        .max()
+        .unwrap_or(now);
+    let deadline = volume.meta.created_at.after(MAX_FIRST_DELAY);
+    let until = healthy_since.after(period).min(deadline);
     (until > now).then_some(until)
 }
 
@@ -105,21 +110,25 @@ pub(super) fn last_migration(view: &Snapshot, volume: &Volume) -> Option<Cluster
 /// Why a failover cannot use the standby copy of a volume; `None` if it can, or if none is recorded.
 pub(crate) fn standby_problem(view: &Snapshot, volume: &Volume) -> Option<FailoverFault> {
     let standby = volume.activity.standby.as_ref()?;
-    let name = volume.name();
-    let host = node_name(view, standby.node);
-    let is_same = |it: &&StandbyCopy| (it.node, it.taken_at) == (standby.node, standby.taken_at);
-    VolumeGroup::of(view, volume).volumes.iter().find_map(|member| {
-        let other = member.name().to_owned();
-        match member.activity.standby.as_ref().filter(is_same) {
-            Some(copy) if is_reported(view, copy) => None,
-            Some(_) => Some(FailoverFault::StandbyMissing { volume: other, node: host.clone() }),
-            None => Some(FailoverFault::GroupChanged {
-                volume: name.to_owned(),
-                other,
-                node: host.clone(),
-            }),
+    let is_same_round =
+        |copy: &&StandbyCopy| copy.node == standby.node && copy.taken_at == standby.taken_at;
+    for member in VolumeGroup::of(view, volume).volumes {
+        // The member was replaced, or has joined the group since that round.
+        let Some(copy) = member.activity.standby.as_ref().filter(is_same_round) else {
+            return Some(FailoverFault::GroupChanged {
+                volume: volume.name().to_owned(),
+                other: member.name().to_owned(),
+                node: node_name(view, standby.node),
+            });
+        };
+        if !is_reported(view, copy) {
+            return Some(FailoverFault::StandbyMissing {
+                volume: member.name().to_owned(),
+                node: node_name(view, standby.node),
+            });
         }
-    })
+    }
+    None
 }
 
 /// True if the next round must not wait for the interval of the volume. The volume with the newest copy
@@ -133,17 +142,26 @@ pub(crate) fn needs_early_round(view: &Snapshot, volume: &Volume) -> bool {
 /// The volumes whose standby copies may be incomplete, or whose rounds may start, after a change of these
 /// volumes. It compares nodes, which costs less than finding the groups.
 pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<VolumeId> {
-    let has_copy = |it: &Volume| it.activity.standby.iter().any(|copy| is_reported(view, copy));
-    let changed = changed.iter().filter_map(|id| view.volume(id)).filter(|it| !has_copy(it));
-    let nodes = BTreeSet::from_iter(changed.filter_map(|it| it.node));
-    let on_node = |node| view.volumes_concerning(node).filter(move |it| it.node == Some(node));
-    let nearby = nodes.into_iter().flat_map(on_node);
-    nearby
-        .filter(|it| it.activity.standby.is_some() || chooses_storage(it))
-        .map(|it| it.id)
-        .collect()
+    // Only a volume that lacks its standby copy affects the others of its group.
+    let mut nodes = BTreeSet::new();
+    for volume in changed.iter().filter_map(|id| view.volume(id)) {
+        let has_copy = volume.activity.standby.as_ref().is_some_and(|copy| is_reported(view, copy));
+        if !has_copy {
+            nodes.extend(volume.node);
+        }
+    }
+    let mut affected = Vec::new();
+    for node in nodes {
+        for volume in view.volumes_concerning(node).filter(|volume| volume.node == Some(node)) {
+            if volume.activity.standby.is_some() || chooses_storage(volume) {
+                affected.push(volume.id);
+            }
+        }
+    }
+    affected
 }
 
+/// Whether the node of a standby copy reports that it has the copy.
 pub(super) fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {
     view.node(&copy.node).is_some_and(|node| node.volume(&copy.name).is_some())
 }

@@ -92,7 +92,8 @@ pub struct VolumeStatus {
 }
 
 impl VolumeStatus {
-    /// False while an automatic failover is under way: a forced one would not wait for the lease.
+    /// Whether no task can reach the data until a user acts. False while an automatic failover is under way: a
+    /// forced one would not wait for the lease.
     fn is_out_of_reach(&self, view: &Snapshot) -> bool {
         if self.state == VolumeState::Lost {
             return true;
@@ -140,6 +141,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
     view.volumes_with_prefix("").map(|volume| status_of(view, volume)).collect()
 }
 
+/// The status of one volume. While an operation moves or replaces its data, it has no problem.
 fn status_of(view: &Snapshot, volume: &Arc<Volume>) -> VolumeStatus {
     let users = users_of(view, volume.name(), volume.slot);
     let mut services: Vec<String> =
@@ -169,25 +171,22 @@ fn status_of(view: &Snapshot, volume: &Arc<Volume>) -> VolumeStatus {
     } else {
         (VolumeState::Ready, None)
     };
-    let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
-    let standby_problem = standby_problem(view, volume);
-    let missing_second_node = missing_second_node(view, volume.name(), volume.policy());
-    let group = (volume.policy().standby.is_some() && !users.is_empty())
-        .then(|| VolumeGroup::of(view, volume));
-    let unconverted = group.iter().flat_map(|it| it.unconverted(view)).cloned().collect();
-    let volume = Arc::clone(volume);
-    let is_backup_suspended = backup_hook::is_suspended(view, &volume);
+    let unconverted = if volume.policy().standby.is_some() && !users.is_empty() {
+        VolumeGroup::of(view, volume).unconverted(view).into_iter().cloned().collect()
+    } else {
+        Vec::new()
+    };
     VolumeStatus {
-        volume,
+        volume: Arc::clone(volume),
         state,
-        node,
+        node: found.map(|node| node.id).or_else(|| view.volume_node(volume)),
         problem,
         services,
         copies,
-        standby_problem,
-        missing_second_node,
+        standby_problem: standby_problem(view, volume),
+        missing_second_node: missing_second_node(view, volume.name(), volume.policy()),
         unconverted,
-        is_backup_suspended,
+        is_backup_suspended: backup_hook::is_suspended(view, volume),
     }
 }
 

@@ -44,10 +44,14 @@ pub(super) fn check_target(
     group: &VolumeGroup<'_>,
     id: NodeId,
 ) -> Result<(), OperationFault> {
-    match ready(view, id).filter(|it| it.takes_tasks() && it.peer_addr().is_none()) {
-        Some(node) => Err(OperationFault::TargetWithoutPort { node: hostname(node).to_owned() }),
-        None => check_host(view, group, id),
+    // For a node that takes no tasks, `check_host` gives the reason.
+    if let Some(node) = ready(view, id)
+        && node.takes_tasks()
+        && node.peer_addr().is_none()
+    {
+        return Err(OperationFault::TargetWithoutPort { node: hostname(node).to_owned() });
     }
+    check_host(view, group, id)
 }
 
 /// Checks that a node can run the services of the volumes.

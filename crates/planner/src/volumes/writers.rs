@@ -23,6 +23,7 @@ use crate::facts::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
     was_created_with_options,
 };
+use crate::facts::node_names::hostname;
 use crate::facts::slots::is_finished;
 use crate::facts::stack::in_force;
 
@@ -152,12 +153,11 @@ pub(super) fn storage_of_service(view: &Snapshot, service: &Service) -> Vec<Stor
 /// The files to which a task writes, unless they are declared shared.
 pub(crate) fn storage_of_task(view: &Snapshot, task: &Task) -> Vec<Storage> {
     // A new declaration replaces no task, so the template may lack it.
-    let current =
-        task.service().and_then(|id| view.service(&id)).filter(|it| task.is_up_to_date(it));
-    let mounter = current.map(|it| Mounter::of_service(it));
-    let Some(mounter) = mounter.or_else(|| Mounter::of_template(&task.template)) else {
-        return Vec::new();
+    let mounter = match task.service().and_then(|id| view.service(&id)) {
+        Some(service) if task.is_up_to_date(service) => Some(Mounter::of_service(service)),
+        _ => Mounter::of_template(&task.template),
     };
+    let Some(mounter) = mounter else { return Vec::new() };
     let writes = mounter.writes(view, task.slot);
     writes.iter().map(|(data, target)| mounter.storage(data, target, task.slot)).collect()
 }
@@ -175,6 +175,7 @@ pub(crate) fn written_in(
     slots: impl IntoIterator<Item = u64>,
 ) -> BTreeMap<Data, Write> {
     let mounter = Mounter::of_spec(id, spec);
+    // A global service has one task on each node.
     let tasks = concurrency(spec).unwrap_or(1);
     let mut all = BTreeMap::<Data, Write>::new();
     for (index, slot) in slots.into_iter().enumerate() {
@@ -182,13 +183,18 @@ pub(crate) fn written_in(
         for (data, target) in mounter.writes(view, slot) {
             in_slot.entry(data).or_default().insert(target);
         }
-        let known = all.len();
+        let mut has_own_data = false;
         for (data, targets) in in_slot {
-            let first = Write { tasks: 1, slot, targets };
-            all.entry(data).and_modify(|it| it.tasks = tasks).or_insert(first);
+            if let Some(write) = all.get_mut(&data) {
+                // An earlier slot writes there too, so all of them do.
+                write.tasks = tasks;
+            } else {
+                all.insert(data, Write { tasks: 1, slot, targets });
+                has_own_data = true;
+            }
         }
         // A slot without data of its own shows that all further slots write to the same.
-        if index > 0 && all.len() == known {
+        if index > 0 && !has_own_data {
             break;
         }
     }
@@ -203,12 +209,18 @@ impl<'s> Mounter<'s> {
                 view.volume_by_name(&mount.name).map_or(&mount.fields.policy, |it| it.policy());
             policy.is_shared || self.annotations.fields.shares_folder(&mount.target)
         };
-        let mut tracked =
-            if self.may_have_volumes(view) { self.in_slot(view, slot) } else { Vec::new() };
-        tracked.retain(|it| !it.read_only && !is_shared(it));
-        let tracked = tracked.into_iter().map(|it| (Data::Volume(it.name), it.target));
-        let untracked = self.untracked_writes(slot).map(|(data, it)| (data, it.target.clone()));
-        tracked.chain(untracked).collect()
+        let mut writes = Vec::new();
+        if self.may_have_volumes(view) {
+            for mount in self.in_slot(view, slot) {
+                if !mount.read_only && !is_shared(&mount) {
+                    writes.push((Data::Volume(mount.name), mount.target));
+                }
+            }
+        }
+        for (data, mount) in self.untracked_writes(slot) {
+            writes.push((data, mount.target.clone()));
+        }
+        writes
     }
 
     /// False if the image is known, and the slot writes to the storage at none of its `VOLUME` paths.
@@ -233,7 +245,10 @@ impl<'s> Mounter<'s> {
         if let Some(device) = driver_option(mount, "device").and_then(|it| self.fill(it, slot)) {
             let mut settings = driver_option(mount, "o").unwrap_or_default().split(',');
             let address = settings.find_map(|it| it.strip_prefix("addr=")).unwrap_or_default();
-            storage.server = HostFolder::of(mount).is_none().then(|| address.to_owned());
+            // A device that isn't a folder of the host counts as one on a file server.
+            if HostFolder::of(mount).is_none() {
+                storage.server = Some(address.to_owned());
+            }
             storage.path = Path::new(&device).join(&storage.subpath).display().to_string();
         }
         storage
@@ -249,7 +264,7 @@ impl<'s> Mounter<'s> {
             if mount.read_only || is_shared {
                 return None;
             }
-            // Volumes with different names and one device are the same data.
+            // Volumes with different names and one device are the same data, so the placeholders stay in the name.
             let has_one_device =
                 driver_option(mount, "device").is_some_and(|it| !it.contains(".Task"));
             let source = if has_one_device && mount.source.contains(".Task") {
@@ -304,13 +319,14 @@ impl<'v> WriterIndex<'v> {
 
 /// Whether a volume that `user` mounts has the scope `single`, or will get it from its first task.
 pub(crate) fn is_single(view: &Snapshot, name: &str, user: &Service) -> bool {
-    let scope = view.volume_by_name(name).map(|it| it.scope).or_else(|| {
-        let mount = Mounter::of_service(user).mounts_of(name, 1).pop()?;
-        let users = users_of(view, name, 1);
-        let users = users.iter().map(|it| (Mounter::of_service(it), &it.spec));
-        Some(initial_scope(view, &mount, users, 1))
-    });
-    scope != Some(VolumeScope::PerNode)
+    if let Some(volume) = view.volume_by_name(name) {
+        return volume.scope == VolumeScope::Single;
+    }
+    // The first slot doesn't mount it, as with the volume of another slot. The default scope applies.
+    let Some(mount) = Mounter::of_service(user).mounts_of(name, 1).pop() else { return true };
+    let services = users_of(view, name, 1);
+    let users = services.iter().map(|service| (Mounter::of_service(service), &service.spec));
+    initial_scope(view, &mount, users, 1) == VolumeScope::Single
 }
 
 /// Whether one recorded deployment declares all of these writers.
@@ -337,7 +353,9 @@ pub(crate) fn describe_several(
 ) -> Option<String> {
     let named = writers.iter().take(MAX_NAMED);
     let mut names = Vec::from_iter(named.map(|it| format!("service {}", it.spec.annotations.name)));
-    names.extend((writers.len() > MAX_NAMED).then(|| "other services".to_owned()));
+    if writers.len() > MAX_NAMED {
+        names.push("other services".to_owned());
+    }
     names.extend(container_host(view, data).map(|host| format!("a container on {host}")));
     (names.len() > 1).then(|| names.join(" and "))
 }
@@ -361,11 +379,15 @@ pub(crate) fn how_to_mount(volume: &str, stack: &str) -> String {
 /// The node on which a container without a service writes to the current copy of a volume.
 pub(crate) fn container_host<'v>(view: &'v Snapshot, data: &Data) -> Option<&'v str> {
     let Data::Volume(name) = data else { return None };
-    let home = view.volume_by_name(name).and_then(|it| view.volume_node(it));
-    let mut nodes = view.nodes_reporting(name).filter(|it| home.is_none_or(|home| home == it.id));
-    nodes
-        .find(|it| it.volume(name).is_some_and(|it| it.has_container_writer))
-        .map(crate::facts::node_names::hostname)
+    let home = view.volume_by_name(name).and_then(|volume| view.volume_node(volume));
+    for node in view.nodes_reporting(name) {
+        // While the volume is bound to no node, each copy counts.
+        let is_current = home.is_none_or(|home| home == node.id);
+        if is_current && node.volume(name).is_some_and(|copy| copy.has_container_writer) {
+            return Some(hostname(node));
+        }
+    }
+    None
 }
 
 /// True for the job of `swarm run --like`.
@@ -373,7 +395,9 @@ pub(crate) fn is_one_off(service: &Service) -> bool {
     service.spec.task.container().is_some_and(|it| it.attached)
 }
 
-/// `new`, and the writers of its stack that conflict with it on storage that Swarm does not own.
+/// `new`, and the writers of its stack that conflict with it on storage that Swarm does not own. The job of
+/// `swarm run --like` conflicts with a server whose command it repeats. Any other service conflicts with one
+/// that runs the same program in a single task.
 pub(crate) fn on_foreign_storage<'v>(
     new: &'v Service,
     writers: &[&'v Service],
@@ -386,6 +410,12 @@ pub(crate) fn on_foreign_storage<'v>(
         }
     };
     let stack = new.spec.annotations.stack();
-    let others = writers.iter().copied().filter(|it| it.id != new.id);
-    others.filter(|it| it.spec.annotations.stack() == stack && conflicts(it)).chain([new]).collect()
+    let mut found = Vec::new();
+    for &other in writers {
+        if other.id != new.id && other.spec.annotations.stack() == stack && conflicts(other) {
+            found.push(other);
+        }
+    }
+    found.push(new);
+    found
 }
