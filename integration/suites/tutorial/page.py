@@ -120,10 +120,13 @@ def run_block(block, shell, write, errors):
 
 
 def check_compose_files(text):
-    """A block `yaml` is the example's compose file, with or without the labels of its volume."""
+    """A block `yaml` is the example's compose file, with or without the labels of its volume.
+
+    A comment `test:` above a block says that the page's suite uses it instead.
+    """
     _comment, _, whole = (ROOT / EXAMPLE).read_text().partition("\n\n")
     short = re.sub(r"^    labels:\n(      .*\n)+", "", whole, flags=re.MULTILINE)
-    for shown in re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
+    for shown in re.findall(r"(?<!-->\n)^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         if shown not in (whole, short):
             yield f"the compose file differs from {EXAMPLE}"
 

@@ -160,6 +160,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
+    fn from_compose() {
+        exec("integration/suites/from-compose/test", &[]);
+    }
+
+    #[test]
     #[ignore = "needs rustup and Zig"]
     fn laptop() {
         exec("integration/suites/laptop/test", &[]);
