@@ -77,7 +77,7 @@ pub fn admit_restore(
     let rolls_back = rollback.changes.iter().any(|it| matches!(it, Change::ReviseService(..)));
     let revision = match stack.revision {
         Some(of_data) => Some(of_data.number),
-        // Services return to specs that no deployment has recorded.
+        // The data names no revision, and the services leave the current one.
         None if rolls_back => None,
         // The current specs stay.
         None => newest(view, &name).map(|last| last.revision),

@@ -442,7 +442,7 @@ impl Findings {
             Some(node) => format!("is on {}", hostname(node)),
             None => "stays on the node of its first task".to_owned(),
         };
-        // A member's volume can't be `per-node`.
+        // A volume with the slot in its name has one replica's own data, so it is no cache.
         let advice = if spec.has_slot_volumes() && !is_shared_by_slots(mounter, name) {
             String::new()
         } else {

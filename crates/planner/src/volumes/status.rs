@@ -92,8 +92,8 @@ pub struct VolumeStatus {
 }
 
 impl VolumeStatus {
-    /// Whether no task can reach the data until a user acts. False while an automatic failover is under way: a
-    /// forced one would not wait for the lease.
+    /// Whether no task can reach the data. False while an automatic failover is under way: a forced one
+    /// would not wait for the lease.
     fn is_out_of_reach(&self, view: &Snapshot) -> bool {
         if self.state == VolumeState::Lost {
             return true;

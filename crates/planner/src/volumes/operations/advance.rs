@@ -58,7 +58,7 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
     if let Some(node) = nodes.find(|node| view.is_down(*node)) {
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
-    // The other kinds, such as a restore, also work while the current copy is lost.
+    // A restore or a failover must also work while the current copy is lost.
     let needs_source = operation.kind.is_transfer()
         || matches!(
             operation.kind,

@@ -94,7 +94,7 @@ fn round_delay(volume: &Volume, round: Option<&Operation>, fault: &OperationFaul
     } else {
         policy.standby.unwrap_or_default()
     };
-    // A user has cancelled it, which skips one round.
+    // A user has cancelled it, so the next round doesn't follow at once.
     if *fault == OperationFault::Cancelled {
         return interval.max(SHORT_LIMIT);
     }
