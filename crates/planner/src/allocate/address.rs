@@ -31,7 +31,7 @@ pub(super) fn take_all(
     if builder.given.networks.contains(&network.id) {
         return Err(None);
     }
-    // The network is not allocated, because the cluster's pools are exhausted.
+    // The network is not allocated, as when the cluster's pools are exhausted.
     if network.vnis.is_empty() {
         return Err(Some(TaskFault::NoSubnet { network: name_of(network) }));
     }

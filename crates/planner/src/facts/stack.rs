@@ -60,8 +60,7 @@ pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deploymen
 pub(crate) fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
     let is_tolerated =
         entry.action == DeployAction::Await && entry.failure_action == FailureAction::Continue;
-    let has_same_spec = entry.before.as_ref() == Some(&present.spec);
     // A sidecar is also awaited because its primary gets new tasks.
     let is_sidecar = present.spec.task.primary().is_some();
-    is_tolerated && has_same_spec && !is_sidecar
+    is_tolerated && !is_sidecar && entry.before.as_ref() == Some(&present.spec)
 }

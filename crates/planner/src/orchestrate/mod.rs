@@ -91,7 +91,7 @@ pub(crate) fn service(
 /// Plans one task of a removed service. It does not plan the remaining tasks, so removing a service
 /// with many tasks takes linear time.
 pub(crate) fn left_over(builder: &mut PlanBuilder<'_>, service: ServiceId, task: &Task) {
-    // The service was renamed, and its task serves until the successor is ready.
+    // Another service has taken over its routes or ports, and the task serves until that one is ready.
     if predecessors::stands_in(builder.view, service, task) {
         return builder.wake(service, builder.now.after(predecessors::POLL_INTERVAL));
     }

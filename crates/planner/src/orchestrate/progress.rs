@@ -369,7 +369,7 @@ fn may_try_again(
         builder.wake(desired.service.id, retry_at);
         return false;
     }
-    // The old task serves on a drained node. With no attempt left, a replacement would only stop it.
+    // The old task must leave, but can serve on. With no attempt left, a replacement would only stop it.
     if old.outlasts_failures(builder) {
         return restart::allowed(old.task, &slot.tasks, builder.now, true);
     }

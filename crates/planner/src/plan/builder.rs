@@ -271,7 +271,7 @@ impl<'a> PlanBuilder<'a> {
         for (service, unmet) in std::mem::take(&mut self.held_back) {
             awaited.entry(unmet.service.to_ascii_lowercase()).or_default().insert(service);
         }
-        // A sidecar waits for its primaries and for its own tasks.
+        // A followed service waits for its own tasks and, if it is a sidecar, for its primaries.
         let followed = std::mem::take(&mut self.followed);
         for service in followed.iter().filter_map(|id| self.view.service(id)) {
             let names = sidecars::primary_names(service);

@@ -579,7 +579,7 @@ impl Dirty {
         let mut counted = 0;
         let is_current =
             self.node_set.as_ref().is_some_and(|node_set| node_set.applied() == view.applied());
-        // After a full pass or a missed batch, both caches are rebuilt from the snapshot.
+        // After a mark of `Scope::All` or a missed batch, both caches are updated from the snapshot.
         if !is_current {
             self.node_set = None;
             self.failures.retain(|service| view.service(service).is_some());

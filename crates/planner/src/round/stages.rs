@@ -236,7 +236,7 @@ fn plan_tasks(
     mut tasks: Vec<Arc<Task>>,
 ) {
     builder.examined += 1 + tasks.len();
-    // The service is being removed with its stack.
+    // This plan removes the service, as part of the removal of its stack.
     if stack_removal::finish(builder, id) {
         return;
     }
