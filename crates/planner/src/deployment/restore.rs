@@ -154,7 +154,7 @@ struct Moment<'v> {
     stack: &'v str,
     /// When the data was saved; `None` if that is unknown.
     taken_at: Option<Timestamp>,
-    /// The data is a restore point, taken while the tasks of a release waited for it.
+    /// The data may precede the tasks of an update that was already written: it is a restore point or a fork.
     is_before_release: bool,
     /// The deployment that the data belongs to.
     target: Option<&'v Deployment>,

@@ -49,7 +49,7 @@ fn killed(view: &Snapshot, node: &Node, kill: OomKill) -> Option<Problem> {
     if task.node != Some(node.id) {
         return None;
     }
-    // A task that has ended shows the reason itself.
+    // Only a running task is reported. One that has ended shows the reason itself.
     if task.status.state != TaskState::Running {
         return None;
     }

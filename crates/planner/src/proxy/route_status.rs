@@ -116,7 +116,7 @@ fn certificate_blocker(
     };
     let is_tried_soon = match &certificate.attempts {
         Some(attempts) => attempts.retry_at.is_some_and(|at| at <= now.after(MAX_RETRY_WAIT)),
-        // The first attempt is still to come.
+        // No attempt has failed since the last success, so no back-off delays the next one.
         None => true,
     };
     // The check has met a proxy that was starting, and the next one follows soon.

@@ -198,7 +198,7 @@ impl Loss<'_> {
         volumes: &[&Volume],
     ) -> (LossEffect, String) {
         let wants_tasks = self.before.tasks_of_service(&service.id).any(|task| task.wanted());
-        // The service is stopped, or scaled to 0.
+        // The service wants no task, as when it is stopped or scaled to 0.
         if service.job.is_none() && !wants_tasks {
             return (LossEffect::Unaffected, "it runs no task".to_owned());
         }
@@ -377,7 +377,7 @@ fn note_dependencies(view: &Snapshot, all: &mut [ServiceForecast]) {
         all.iter().map(|it| (it.name.clone(), it.effect)).collect();
     for forecast in all.iter_mut().filter(|it| it.effect != LossEffect::Stops) {
         let Some(service) = view.service_by_name(&forecast.name) else { continue };
-        // The service is stopped, or scaled to 0.
+        // The service wants no task, as when it is stopped or scaled to 0.
         if !view.tasks_of_service(&service.id).any(|it| it.wanted()) {
             continue;
         }
