@@ -54,6 +54,7 @@ pub fn images_to_read(
             continue;
         }
         // Of the services that share an image, any that has a login provides it.
+        // An empty login means that the image is read anonymously.
         let login = wanted.entry(container.image.clone()).or_default();
         if service.spec.has_login() {
             login.clone_from(&container.pull.registry_auth);
@@ -62,7 +63,8 @@ pub fn images_to_read(
     wanted
 }
 
-/// The specs that a submission would write. A rollback restores specs together with their metadata.
+/// The changes that a submission would write, only to find their images. A rollback gives none, because it
+/// restores specs together with their metadata.
 fn draft(
     cx: AdmissionContext<'_>,
     mut submission: Submission,
@@ -95,6 +97,7 @@ fn draft(
 pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option<Notice> {
     let reading = cx.images.get(spec.image());
     let fresh = reading.and_then(|result| result.as_ref().ok());
+    // Prefer what a manager has just read, then what the spec has, then the record of the stored service.
     let metadata = fresh.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
     spec.set_image_metadata(metadata);
     if spec.image_metadata().is_some() {

@@ -191,6 +191,7 @@ fn deploy(
     origin: DeploymentOrigin,
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
+    // `--move-without-data` sets `move_to`: the service goes to that node and leaves its host folders behind.
     if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
         return Err(Rejection::Invalid(InvalidRequest::MoveByDeployer));
     }
@@ -217,16 +218,18 @@ fn screen<'v>(cx: AdmissionContext<'v>, changes: &[Change]) -> Result<Effect<'v>
     Ok(effect)
 }
 
-/// Checks a plan as its proposal will be checked, so that a dry run gets the same answer. The state has
-/// rules that apply only to the groups of users. The state refuses the returned plan if another stack has
-/// begun to write to the same data meanwhile.
+/// Checks a finished plan as its proposal will be checked, so that a dry run gets the same answer. Adds the
+/// conditions, warnings and data effects that follow from the whole plan.
 fn check_deployment(
     cx: AdmissionContext<'_>,
     mut plan: DeployPlan,
 ) -> Result<DeployPlan, Rejection> {
+    // Some rules of the state apply only to the writes of users, so the changes need their origin.
     let effect = Effect::of(cx.view, &as_proposed(cx.caller, &plan.changes))?;
     rights::check(&effect, cx.caller)?;
     for (_, service) in effect.services() {
+        // Another stack may begin to write to the same data before this plan is applied. The condition makes the
+        // state refuse the plan then.
         if !written(&effect.after, service.id, &service.spec).is_empty() {
             let what = Expected::NoNewWriter(cx.view.applied());
             plan.expect.push(Expect { object: ObjectId::Service(service.id), what });

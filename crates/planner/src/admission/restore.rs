@@ -75,9 +75,10 @@ pub fn admit_restore(
     screen(cx, &rollback.changes)?;
     let rollback = check_deployment(cx, rollback)?;
     let rolls_back = rollback.changes.iter().any(|it| matches!(it, Change::ReviseService(..)));
+    // The revision that will run after the restore.
     let revision = match stack.revision {
         Some(of_data) => Some(of_data.number),
-        // The data names no revision, and the services leave the current one.
+        // The data names no revision, and the rollback changes services. No deployment has recorded the result.
         None if rolls_back => None,
         // The current specs stay.
         None => newest(view, &name).map(|last| last.revision),
@@ -97,6 +98,7 @@ pub fn admit_restore(
     let stops = view.services_in(&name).map(|it| Change::SetRunState(it.id, RunState::Stopped));
     screen(cx, &Vec::from_iter(start.changes.iter().cloned().chain(stops)))?;
     start.warnings.append(&mut warnings);
+    // The checks above hold only for these specs, so the restore must not start if one changes meanwhile.
     start.expect.extend(view.services_in(&name).map(|it| Expect {
         object: ObjectId::Service(it.id),
         what: Expected::SpecVersion(it.meta.spec_version),
@@ -119,7 +121,8 @@ fn unrestorable_data(view: &Snapshot, stack: &str) -> Vec<String> {
     warnings
 }
 
-/// Warns of volumes that keep what the undone images and jobs wrote.
+/// Warns of volumes that are left out of the restore although the specs go back. They keep what newer images and
+/// later runs of jobs wrote.
 fn newer_data(
     view: &Snapshot,
     stack: &str,
@@ -144,6 +147,7 @@ fn newer_data(
             ));
         }
     }
+    // The restore goes back to before the run of a job, such as a migration, which will then run again.
     let undoes_job = rollback.changes.iter().any(|change| match change {
         Change::CreateDeployment(deployment) => {
             deployment.status.services.iter().any(|status| status.is_undone)
@@ -168,6 +172,7 @@ fn targets(
     ids: &mut IdSource,
 ) -> Result<Vec<(Volume, RestoreSource)>, InvalidRequest> {
     let stack = &request.stack.name;
+    // The names of a stack's volumes begin with `STACK_`, so that prefix must be valid in a volume's name.
     if stack.is_empty() || !is_volume_name(&format!("{stack}_")) {
         return Err(InvalidRequest::StackName);
     }
@@ -186,6 +191,7 @@ fn targets(
     let mut targets = Vec::new();
     for source in &request.sources {
         let volume = match view.volume_by_name(&source.volume) {
+            // The stack owns the volume, or one of its services uses it, as with an external volume.
             Some(it) if it.stack == *stack || is_mounted(it) => Volume::clone(it),
             Some(it) => {
                 return Err(InvalidRequest::ForeignVolume {
@@ -210,8 +216,8 @@ fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), Requ
     }
 }
 
-/// Restores only the data if its specs are gone: clears the revision and the time in `restore`. Returns a
-/// warning about that, or about a stack without services.
+/// Clears the revision in `restore` if its deployment is no longer recorded, so that only the data goes back.
+/// Returns a warning about that, or about a stack without services.
 fn drop_lost_revision(view: &Snapshot, restore: &mut StackRestore) -> Option<String> {
     let name = &restore.name;
     let is_recorded = |id| view.deployments_of(name).any(|deployment| deployment.id == id);
@@ -219,7 +225,9 @@ fn drop_lost_revision(view: &Snapshot, restore: &mut StackRestore) -> Option<Str
     if view.services_in(name).next().is_none() {
         return Some(format!("stack {name} has no services: deploy it again to use the data"));
     }
+    // Nothing is lost if the revision is still recorded, or if the data names none.
     let number = lost?.number;
+    // With a time, the restore would still undo the later updates of single services.
     restore.taken_at = None;
     Some(format!(
         "the data belongs to a revision {number} that is no longer recorded, so the current specs will run on it"

@@ -18,12 +18,14 @@ pub fn authorize_write(
     changes: &[Change],
 ) -> Result<Vec<Expect>, Rejection> {
     crate::check_proxy(view, changes)?;
+    // An admin has all rights and no quota, so no other write can invalidate this check.
     if caller.is_admin() {
         return Ok(Vec::new());
     }
     let effect = Effect::of(view, changes)?;
     check(&effect, caller)?;
-    // The effect of a rollback or rotation depends on the specs that the service has.
+    // The effect of a rollback or rotation depends on the specs that the service has, so these must not change
+    // before the write is applied.
     let mut conditions = Vec::new();
     for event in &effect.events {
         let object = event.object();
@@ -51,7 +53,8 @@ pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejectio
     let Err(denied) = authorize(caller, Action::Write { before, after, events }) else {
         return Ok(before.check_quota(after, events)?);
     };
-    // A refusal must not show the usage of another stack.
+    // The rights are lacking. The quota's error shows a stack's usage, so it is added only if the caller may
+    // change every stack that the write touches.
     let mut objects = events.iter().filter_map(Event::after);
     let is_own = objects.all(|it| authorize(caller, Action::Change(it.stack())).is_ok());
     if is_own && let Err(quota) = before.check_quota(after, events) {

@@ -105,14 +105,15 @@ fn service(
     spec: &mut ServiceSpec,
     ids: &mut IdSource,
 ) -> Result<Vec<String>, Rejection> {
-    // Only the cluster says what an image declares.
+    // Discard any metadata that the client has sent: only a manager's own reading of the image is trusted.
     spec.set_image_metadata(None);
     let Some(stored) = stored.map(|it| &it.spec) else { return admit_spec(spec, ids) };
     labels::drop_times_of_labels(stored, spec);
     // A scale-down skips the checks: defaults and the login may have taken the stored spec over a size limit.
     let mut warnings =
         if is_scaled_down(stored, spec) { Vec::new() } else { admit_spec(spec, ids)? };
-    // The login may be an admin's, and open every private image of the registry.
+    // The stored login may be an admin's, and open every private image of the registry. So a deployer keeps it
+    // only for images of the same repository.
     let scope = if cx.caller.is_admin() { LoginScope::Registry } else { LoginScope::Repository };
     spec.keep_credentials(stored, scope);
     if stored.has_login() && !spec.has_login() {
@@ -172,6 +173,7 @@ fn stack(
             Err(Rejection::Invalid(InvalidRequest::Duplicate { object }))
         }
     };
+    // An external network already exists, and only its name counts.
     for network in networks.iter_mut().filter(|network| !network.is_external) {
         let short_name = declare("network", &network.spec.annotations)?;
         warnings.extend(within("network", &short_name, admit_spec(&mut network.spec, ids))?);
@@ -295,6 +297,7 @@ fn unsupported_in_network(spec: &NetworkSpec) -> Option<String> {
 
 fn supports_option(spec: &NetworkSpec, key: &str, value: &str) -> bool {
     match key {
+        // 576 bytes is the packet size that every IPv4 host must accept.
         MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
         ENCRYPTED => true,
         // `macvlan::check` has seen the other options of such a network.

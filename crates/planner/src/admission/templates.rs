@@ -23,6 +23,7 @@ pub(super) fn check<'s>(
 ) -> Result<(), InvalidRequest> {
     let mut request_work_left = MAX_WORK;
     for spec in specs {
+        // A spec gets its own limit, or what the earlier specs have left if that is less.
         let granted = Budget { work: request_work_left.min(Budget::SPEC.work), ..Budget::SPEC };
         let name = &spec.annotations.name;
         let unused = expand(spec, granted)
@@ -64,7 +65,7 @@ fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, TemplateFault> {
 }
 
 fn samples(spec: &ServiceSpec) -> Placeholders {
-    // Use the real length, because a template may cut the text.
+    // Ids have 25 characters. The sample needs the real length, because a template may cut the text.
     let id = "x".repeat(25);
     Placeholders {
         service_id: id.clone(),

@@ -45,7 +45,8 @@ impl Write {
 
     pub(super) fn create_service(view: &Snapshot, id: ServiceId, spec: ServiceSpec) -> Self {
         let service = Service::new(id, spec);
-        // A new service of a stopped stack waits for its start. A user's one-off command doesn't.
+        // A new service of a stopped stack stays stopped until `swarm stack start`. The job of
+        // `swarm run --like` or `swarm debug` runs at once.
         let waits =
             is_stack_stopped(view, service.spec.annotations.stack()) && !service.is_attached();
         let mut write = Self::new(ObjectId::Service(id), Expected::Absent);
@@ -68,9 +69,13 @@ impl Write {
         let mut write = Self::of_stored(stored);
         let image_order =
             if cx.policy.allow_older_image { order_again(cx.view, stored, &spec) } else { None };
+        // The user counts on an automatic rollback, which is impossible once a new image has written to the
+        // data.
         if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
             write.data_warnings.extend(release_warning(cx.view, stored, &spec));
         }
+        // The service has given up or its job has failed, and the update alone would start no task. A higher
+        // `force_update` does.
         let change = if is_revival(cx.view, stored, &spec, cx.now) {
             spec.task.force_update = spec.task.force_update.saturating_add(1);
             Change::ReviseService(stored.id, Box::new(spec), RevisionKind::Revival)
@@ -119,6 +124,7 @@ impl Write {
 
 /// Refuses `swarm service run` of a stopped job, which would otherwise run at some later start.
 fn check_run(stored: &Service, spec: &ServiceSpec) -> Result<(), Rejection> {
+    // `swarm service run` starts a job by raising `force_update`.
     let is_forced = spec.task.force_update != stored.spec.task.force_update;
     if stored.is_stopped() && stored.job.is_some() && is_forced {
         let name = &stored.spec.annotations.name;

@@ -174,11 +174,14 @@ impl Review {
         self.volumes(name, review_declared(view, new.id, old, spec, effect.declarer))
     }
 
-    /// Declares the volumes of the requested services whose specs don't change.
+    /// Reviews the volumes of the requested services whose specs don't change. The request may still change those
+    /// volumes, for example their labels.
     fn kept_services(&mut self, effect: &Effect<'_>) -> Result<(), Refusal> {
+        // A rollback or a restore declares no volumes.
         let Some(declarer) = effect.declarer else { return Ok(()) };
         let Some(files) = declarer.files else {
-            // `docker stack deploy` sends each spec again, also after a rollback or an import.
+            // The request is about one service. `docker stack deploy` sends an unchanged spec again, and a
+            // rollback or an import may have left its volumes different from what it declares.
             for (old, new) in effect.touched_services() {
                 if old.is_some_and(|old| old.spec == new.spec) {
                     let spec = &new.spec;
@@ -206,7 +209,8 @@ impl Review {
         name: &str,
         volumes: Result<VolumeReview, VolumeRefusal>,
     ) -> Result<(), Refusal> {
-        // The scope and the node of a volume depend on all services that mount it.
+        // The scope and the node of a volume depend on all services that mount it, so the review of the next
+        // service must see these changes.
         if let Ok(volumes) = &volumes
             && !volumes.changes.is_empty()
         {
@@ -248,6 +252,7 @@ fn check_cluster_ports(
     spec: &ServiceSpec,
     manager_ports: &[u16],
 ) -> Result<(), SpecConflict> {
+    // The UDP ports of the overlay networks, plain and encrypted.
     let data_path = view.cluster().map(|it| {
         [it.data_path_port, it.encrypted_data_path_port(), swarm_types::defaults::ESP_PORT]
     });
@@ -278,6 +283,7 @@ fn check_cluster_ports(
 pub fn check_heartbeat(spec: &ServiceSpec, period: Duration) -> Result<(), SpecConflict> {
     let limit = spec.task.container().map_or(Duration::ZERO, |it| it.stop_after_disconnect);
     let min = period.saturating_mul(MIN_PERIODS);
+    // Zero means that the tasks keep running without contact to the managers.
     if limit.is_zero() || limit >= min {
         return Ok(());
     }
@@ -303,6 +309,7 @@ fn check_issuer(
     if uses_acme {
         return Ok(());
     }
+    // Without ACME, a public name has a certificate only if some route brings its own for that name.
     let with_certificate = view.routes().filter(|(_, route)| route.certificate.is_some());
     let certified_hosts: Vec<HostName> = with_certificate.map(|(_, route)| route.host).collect();
     let old_routes = old.map(ServiceSpec::routes).unwrap_or_default();
@@ -336,6 +343,7 @@ fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
     if !starts_first {
         return Vec::new();
     }
+    // With the published port 0, each task gets a free port.
     let is_fixed = |port: &&PortConfig| port.mode == PublishMode::Host && port.published != 0;
     let Some(port) = spec.endpoint.ports.iter().find(is_fixed) else { return Vec::new() };
     vec![format!(
@@ -349,6 +357,7 @@ fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
 /// Refuses a route for which the proxy would have no port. If the image is unknown, the node checks
 /// this when it prepares the task, while the old task still runs.
 fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), SpecConflict> {
+    // The update changes neither the image nor the port of the first route, so it adds no fault.
     let port = |spec: &ServiceSpec| Some(spec.annotations.fields.routes.first()?.port);
     if old.is_some_and(|old| old.image() == spec.image() && port(old) == port(spec)) {
         return Ok(());

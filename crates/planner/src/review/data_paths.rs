@@ -43,7 +43,8 @@ impl<'s> PathChange<'s> {
     ) -> Option<Self> {
         let image = known_image(view, new.id, &new.spec.task)?;
         let old_paths = known_image(view, new.id, &old.task).map_or(&[][..], |it| &it.volumes);
-        // The same image has no new path, even if nothing is known about its old ones.
+        // The image stays, but no `VOLUME` is recorded for the old spec, perhaps because nobody had read it
+        // then. Its paths would wrongly look new.
         if old.image() == new.spec.image() && old_paths.is_empty() {
             return None;
         }
@@ -57,12 +58,14 @@ impl<'s> PathChange<'s> {
         let before = mounted(view, new.id, old, slots(old));
         new_paths.retain(|path| !has_target(&before, path));
         let mut data = written(stored(view, new.id, old), old);
-        // After a rollback the image has its own volumes again. The others are simply left behind.
+        // Each new path already has a volume, as after a rollback to an image that ran before. Data that is no
+        // longer mounted is then only left behind, and is no sign of a changed path.
         let now = mounted(view, new.id, &new.spec, slots(old));
         if new_paths.iter().all(|path| has_target(&now, path)) {
             data.retain(|it| now.contains(it));
         }
-        // If the old image has declared its data paths, other mounts are the user's own business.
+        // Data at a `VOLUME` of the old image is the program's, and only that counts. If there is no such data,
+        // any of the mounts could be the program's.
         let is_at_old_path =
             |mounted: &Mounted| old_paths.iter().any(|path| is_nested(mounted, path));
         if !data.iter().any(is_at_old_path) {
@@ -74,8 +77,10 @@ impl<'s> PathChange<'s> {
         Self::new(new, abandoned, new_paths)
     }
 
-    /// For a service that finds its volumes again after `swarm down`. Its former spec is gone. But under
-    /// Compose's rules each unmounted `VOLUME` has left a volume, so a path without one is new.
+    /// The path change of a service that is created again after `swarm down`, if any.
+    ///
+    /// Its former spec is gone, so the volumes are the only evidence. Under Compose's rules, each `VOLUME`
+    /// without a mount gets an anonymous volume that outlives the service. So a path without one is new.
     pub(super) fn of_recreated(view: &'s Snapshot, new: &'s Service) -> Option<Self> {
         let spec = &new.spec;
         let image = spec.image_metadata()?;
@@ -90,14 +95,15 @@ impl<'s> PathChange<'s> {
             Vec::from_iter(own.map(|record| record.image.clone()))
         };
         let mut data = written(now, spec);
-        // Not the short name: `bitnami/redis` keeps its data elsewhere than `redis`.
+        // Compare whole repositories, because `bitnami/redis` keeps its data elsewhere than `redis`.
         let is_other_layout = |old: &String| repository(old) != repository(spec.image());
         // Only data that this service has written before counts. Without Compose's rules a missing volume
         // proves nothing, so an image from another repository must have written it.
         data.retain(|mounted| {
             former_images(mounted).iter().any(|old| has_compose_rules || is_other_layout(old))
         });
-        // The same image has the same paths, so the user has removed the missing volume.
+        // This very image wrote all of the data, so its paths haven't changed: the user has removed the missing
+        // volume. Only a digest proves that it is the same image.
         if spec.task.container().is_some_and(ContainerSpec::is_pinned)
             && data.iter().flat_map(former_images).all(|old| is_same_image(&old, spec.image()))
         {
@@ -106,7 +112,8 @@ impl<'s> PathChange<'s> {
         Self::of_unknown_layout(new, image, data, new_paths)
     }
 
-    /// Nothing says which part of `data` is the program's. If the image declares one part, that's the one.
+    /// The path change if the old image doesn't tell which part of `data` is the program's. All of it counts as
+    /// abandoned, unless the new image has a `VOLUME` at some part: then the program still finds its data.
     fn of_unknown_layout(
         service: &'s Service,
         image: &ImageMetadata,

@@ -39,12 +39,14 @@ impl<'v> Effect<'v> {
 
     /// The services that a deploy leaves in its stack, although the files do not define them.
     pub(crate) fn left_over(&self) -> Vec<&Service> {
+        // The changes are a rollback or a restore, not a deploy of compose files.
         if self.declarer.is_none() {
             return Vec::new();
         }
         let entries = self.files.iter().flat_map(|it| &it.entries);
         let undefined = entries.filter(|it| !it.is_declared);
         let services = undefined.filter_map(|it| self.after.service_by_name(&it.name));
+        // The job of `swarm run --like` is never in the files, so it is not left over.
         services.map(|it| &**it).filter(|it| !is_one_off(it)).collect()
     }
 
@@ -54,13 +56,17 @@ impl<'v> Effect<'v> {
         specs.filter(|(old, new)| *old != Some(&new.spec))
     }
 
-    /// Each service that changes in any way, before and after.
+    /// Each service that changes in any way, before (`None` for a new one) and after. Removed services are left
+    /// out.
     pub(crate) fn touched_services(&self) -> impl Iterator<Item = (Option<&Service>, &Service)> {
+        // A service can have several events, and is returned once.
         let mut seen = BTreeSet::new();
         let objects = self.events.iter().map(Event::object).filter(move |it| seen.insert(*it));
         objects.filter_map(|object| {
             let ObjectId::Service(id) = object else { return None };
-            Some((self.before.service(&id).map(|it| &**it), &**self.after.service(&id)?))
+            let old = self.before.service(&id).map(|it| &**it);
+            let new = self.after.service(&id)?;
+            Some((old, &**new))
         })
     }
 
@@ -81,7 +87,7 @@ pub(crate) fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
     if new >= old {
         return false;
     }
-    // Nothing else may change.
+    // Nothing else may change. An update that omits the registry login keeps it, so that is no change.
     let mut same = ServiceSpec { mode: stored.mode, ..spec.clone() };
     same.keep_credentials(stored, LoginScope::Repository);
     same == *stored

@@ -26,8 +26,10 @@ pub(super) fn check(
         if old.is_some_and(asks) {
             continue;
         }
-        // This service could take the address while the other service is replacing its task.
+        // Another service's spec has the same address. Even if its task holds the address now, this service
+        // could take it while that task is being replaced.
         if let Some(other) = view.services().find(|it| it.id != new.id && asks(&it.spec)) {
+            // The message names the other service only within the same stack.
             let is_same_stack = other.spec.annotations.stack() == new.spec.annotations.stack();
             let holder = is_same_stack.then(|| other.spec.annotations.name.clone());
             return Err(SpecConflict::AddressTaken { address, network: name.clone(), holder });

@@ -28,6 +28,8 @@ pub(super) fn check_ports(
     stored: Option<&ServiceSpec>,
 ) -> Result<(), SpecConflict> {
     let was_routed = stored.is_some_and(ServiceSpec::is_routed);
+    // The cluster's first route starts the proxy. Refuse only if no node has its ports free; otherwise
+    // `proxy_ports` warns.
     if !was_routed
         && let Some(conflict) = proxy_conflict(snapshot, spec)
         && conflict.is_everywhere
@@ -35,6 +37,7 @@ pub(super) fn check_ports(
         return Err(SpecConflict::ProxyPorts { why: conflict.message });
     }
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
+    // Only ports of the routing mesh are checked, because those open on every node.
     for port in spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress) {
         let protocol = port.protocol;
         let number = port.published;
@@ -79,6 +82,7 @@ fn proxy_conflict(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<ProxyConfli
         PROXY_PORTS.into_iter().find(|port| node.description.host.listens(Protocol::Tcp, *port))
     };
     let candidates = snapshot.nodes().filter(|node| is_for_proxy(snapshot, node));
+    // One entry for each node that may run the proxy; `None` if both ports are free there.
     let used_per_node: Vec<Option<u16>> = candidates.map(|node| used_port(node)).collect();
     let port = *used_per_node.iter().flatten().min()?;
     let holds = |node: &Node| used_port(node) == Some(port) && is_for_proxy(snapshot, node);
@@ -197,7 +201,7 @@ pub(super) fn check_network(
     snapshot: &Snapshot,
     spec: &NetworkSpec,
 ) -> Result<Vec<String>, SpecConflict> {
-    // A macvlan network has the subnet of a link of the hosts.
+    // A macvlan network joins a link of the hosts, so its subnet is meant to overlap theirs.
     if spec.is_macvlan() {
         return Ok(Vec::new());
     }

@@ -44,7 +44,8 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let mut found = Vec::new();
     for (old, new) in effect.services() {
         let Some(old) = old else { continue };
-        // No plan has checked the image of such an update, so compare with the spec before it.
+        // The last update paused before anyone had read its image, so no plan has checked that image's data
+        // path. Compare with the spec before that update.
         let paused = view.service(&new.id).filter(|it| is_paused_unread(view, it));
         let last_run = paused.and_then(|it| it.previous_spec()).unwrap_or(old);
         let path_change = PathChange::of_update(view, last_run, new);
@@ -61,6 +62,7 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
             image: known_image(view, new.id, &new.spec.task),
         };
         for data in stored(view, new.id, old) {
+            // The warning about the path change already names this data.
             let is_reported = path_change.iter().any(|change| change.abandoned.contains(&data));
             if !is_reported && update.loses(&data) {
                 found.extend(update.describe(&data));
@@ -91,7 +93,8 @@ impl Update<'_> {
 
     /// Whether the new spec has the same data at the same path.
     fn keeps(&self, mounted: &Mounted) -> bool {
-        // A slot keeps its anonymous volumes, but without a mount only the image can ask for them.
+        // The user has removed the mount. `now` may still list its anonymous volume, which the slot keeps, but
+        // the container gets it only if the image has a `VOLUME` there.
         let loses_mount = has_mount(self.old, mounted) && !has_mount(&self.new.spec, mounted);
         if loses_mount && !self.declares(&mounted.target) {
             return false;
@@ -99,20 +102,24 @@ impl Update<'_> {
         if self.now.contains(mounted) {
             return true;
         }
-        // A node keeps the options that a spec drops.
+        // The new spec may name the same volume without its options, such as those of an NFS server. The node
+        // keeps the options, so that is still the same data.
         let Data::Unmanaged(name) = &mounted.data else { return false };
         self.now.contains(&Mounted { data: Data::Volume(name.clone()), ..mounted.clone() })
     }
 
-    /// A reader loses nothing of its own while another service mounts the volume.
+    /// Whether the service mounted the volume read-only, and another service still mounts it. Then the data is
+    /// that service's.
     fn only_reads(&self, mounted: &Mounted) -> bool {
         let Data::Volume(name) = &mounted.data else { return false };
         let mut read_only = mounts(self.old).iter().filter(|mount| mount.read_only);
+        // Slot 1 stands for all slots: they mount the same volume, unless its name depends on the slot.
         read_only.any(|mount| Path::new(&mount.target) == mounted.target)
             && users_of(&self.effect.after, name, 1).iter().any(|user| user.id != self.new.id)
     }
 
-    /// With `:ro`, `swarm up` bundles the files of a path with the release, as a secret.
+    /// Whether a secret replaces the host path at the same target. That happens when the user adds `:ro`:
+    /// `swarm up` then sends the files with the release, as a secret.
     fn bundles(&self, mounted: &Mounted) -> bool {
         let mut secrets = self.new.spec.task.container().into_iter().flat_map(|it| &it.secrets);
         matches!(mounted.data, Data::Path(_))
@@ -135,7 +142,7 @@ impl Update<'_> {
             }
             return Some(moved_data(self.old, left, &moved.target, &self.now));
         }
-        // Only a `VOLUME` of the old image has asked for it.
+        // Neither spec has a mount here, so this is the anonymous volume for a `VOLUME` of the old image.
         if !has_mount(self.old, left) && !has_mount(spec, left) {
             return Some(undeclared_data(spec, left));
         }
@@ -156,9 +163,11 @@ impl Update<'_> {
         if self.declares(from) || !self.declares(to) {
             return false;
         }
+        // An upgrade: the user moves the mount to where the new image keeps its data.
         if self.old.image() != self.new.spec.image() {
             return true;
         }
+        // The image stays, so the move counts only if it brings back the mounts of the previous spec.
         let earlier = self.effect.before.service(&self.new.id).and_then(|it| it.previous_spec());
         earlier.is_some_and(|spec| mounts(spec) == mounts(&self.new.spec))
     }
@@ -188,6 +197,7 @@ pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     if undefined.is_empty() {
         return Vec::new();
     }
+    // Data that another service of the release mounts is not left behind.
     let mut still_mounted = BTreeSet::new();
     for entry in effect.files.iter().flat_map(|files| &files.entries) {
         let Some(service) = effect.after.service_by_name(&entry.name) else { continue };
@@ -215,7 +225,8 @@ pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     found
 }
 
-/// The left-over services that resemble a new one, followed by the removed services.
+/// The services that the request removes, and those that the files no longer define if a new service probably
+/// runs the same program, as after a rename. Jobs of `swarm run --like` are left out.
 fn undefined_services<'e>(effect: &'e Effect<'_>) -> Vec<&'e Service> {
     let mut undefined = Vec::new();
     let created = effect.services().filter(|(old, _)| old.is_none());
@@ -276,7 +287,7 @@ fn unmounted_former_data(spec: &ServiceSpec, data: &Data) -> LeftData {
     LeftData { effects, warning, is_of_image: false }
 }
 
-/// The data that a service of this name last mounted at a path at which it no longer does.
+/// For a service that is created again: the data that it now mounts at another path than before its removal.
 fn moved_mounts(view: &Snapshot, service: &Service) -> Vec<LeftData> {
     let spec = &service.spec;
     let now = mounted(view, service.id, spec, slots(spec));
@@ -319,18 +330,20 @@ fn last_mount<'v>(
             Some((record.image.as_str(), record.targets.iter().map(PathBuf::from).collect()))
         }
         Data::Path(path) => {
+            // A folder tie records the host folders and the image of a service, and outlives the service.
             let tie =
                 view.folder_ties(spec.annotations.stack()).iter().find(|it| it.service == *name)?;
             let same =
                 tie.folders.iter().filter(|it| it.is_writable && Path::new(&it.path) == path);
             Some((tie.image.as_str(), same.map(|it| PathBuf::from(&it.target)).collect()))
         }
+        // The managers keep no record of such a volume.
         Data::Unmanaged(_) => None,
     }
 }
 
-/// The data that a service of this name once had, and to which nothing writes now. If the service finds data
-/// in all of its mounts, it has left the rest in an earlier deploy.
+/// The data that a removed service of this name had, and that no service uses after the request. Empty if the
+/// new service finds data in all of its mounts: then an earlier deploy has left the rest behind, not this one.
 fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
     let view = effect.before;
     let name = &service.spec.annotations.name;
@@ -342,6 +355,7 @@ fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
             left.push(Data::Volume(volume.name().to_owned()));
         }
     }
+    // A folder tie records the host folders of a service, and outlives the service.
     let ties = view.folder_ties(stack).iter().filter(|it| it.service == *name);
     let folders = ties.flat_map(|it| &it.folders);
     let former_folders =
@@ -431,6 +445,7 @@ fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mount
     );
     let effect = |kind, data: String| DataEffect { kind, service: service.clone(), data };
     let mut effects = vec![effect(DataEffectKind::LeftBehind, data.to_string())];
+    // The former path starts empty, unless something is mounted at or below it, or other data above it.
     let fills_path = |mount: &Mounted| {
         let is_at_or_below = mount.target.starts_with(&left.target);
         let is_other_data_above = mount.data != *data && left.target.starts_with(&mount.target);
@@ -450,6 +465,7 @@ pub(super) fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTre
     all.retain(|mount| match &mount.data {
         // A volume that was never created has no data.
         Data::Volume(name) => view.volume_by_name(name).is_some(),
+        // A host path or an unmanaged volume counts only if the spec mounts it writable.
         untracked => written_untracked.contains(untracked),
     });
     all
@@ -468,6 +484,7 @@ pub(super) fn mounted(
         let subpath = options.map(|it| it.subpath.clone()).unwrap_or_default();
         Mounted { data, target: PathBuf::from(target), subpath }
     };
+    // `slots` is 0 for a global service, whose tasks all have slot 0.
     let numbers = if slots == 0 { vec![0] } else { slot_numbers(view, id, spec, slots) };
     let tracked = numbers.into_iter().flat_map(|slot| mounter.in_slot(view, slot));
     let tracked = tracked.map(|it| at(Data::Volume(it.name), &it.target));

@@ -8,10 +8,12 @@ use super::effect::Effect;
 /// Refuses an automatic rollback that would restore a port, host name, network or host access which the
 /// user of the deployment has lost since. The user's login may have ended, and the user may be gone.
 pub(crate) fn check_rollback(effect: &Effect<'_>, deployment: &Deployment) -> Result<(), Denied> {
+    // A deployment by the local admin or by a container has no user whose rights could be looked up.
     let Principal::User(id) = deployment.principal else { return Ok(()) };
     let before = effect.before;
     let after = &effect.after;
     let user = before.user(&id);
+    // A user who has been removed keeps only the rights that are added below.
     let mut rights = user.map(|it| it.rights.clone()).unwrap_or_default();
     // The user could deploy this stack when the deployment began, and that much still counts.
     rights.role = rights.role.max(Role::Deployer);

@@ -9,12 +9,14 @@ use super::refusal::SpecConflict;
 /// The name of each service whose routes the change closes, with a warning or a refusal.
 ///
 /// A missing auth service is accepted, because Docker's clients create and remove the services of a
-/// stack in any order. Nor can a route keep another stack from changing its auth service.
+/// stack in any order. A change to another stack's auth service is accepted too, so that a route cannot block
+/// that stack.
 pub fn closed_routes<'s>(
     before: &'s Snapshot,
     after: &'s Snapshot,
 ) -> impl Iterator<Item = (&'s str, Result<String, SpecConflict>)> {
     after.services_with_login().filter_map(move |service| {
+        // If the login can be set up, the routes are open and there is nothing to report.
         let why = after.route_auth(&service.spec).err()?;
         let old = before.service(&service.id).map(|it| &it.spec);
         // The routes were already closed for the same reason.
@@ -23,8 +25,10 @@ pub fn closed_routes<'s>(
         }
         let name = service.spec.annotations.name.as_str();
         let is_refused = match why {
+            // The secret for basic auth has no valid users.
             RouteFault::InvalidUsers { .. } => true,
-            // If this spec is unchanged, the request changes the auth service, which must stay possible.
+            // The auth service is in another stack and shares no network with this service. If this spec is
+            // unchanged, the request changes the auth service, which must stay possible.
             RouteFault::AuthForeign { .. } => old != Some(&service.spec),
             _ => false,
         };
@@ -53,6 +57,7 @@ pub(crate) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     if after.allow.is_empty() {
         return true;
     }
+    // Each new range must lie within one of the old ranges.
     let were_all_allowed = after.allow.iter().all(|range| {
         before
             .allow

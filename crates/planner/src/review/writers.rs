@@ -52,7 +52,8 @@ impl SecondWriter {
     }
 }
 
-/// At most one finding for each volume or path. `after` includes `volume_changes`, which follow from the specs.
+/// The undeclared writers that the request adds, at most one finding for each volume or path. `after` includes
+/// `volume_changes`, which follow from the specs.
 pub(super) fn added(
     effect: &Effect<'_>,
     after: &Snapshot,
@@ -61,7 +62,8 @@ pub(super) fn added(
     let mut found = BTreeMap::new();
     let instances = second_instances(effect, after, volume_changes);
     let others = other_services(effect, after).into_iter().chain(beside_repairs(effect, after));
-    // Refusals come first. After a rename, the advice to prune is better than that for a second instance.
+    // The first finding about a piece of data wins, so refusals are sorted to the front. Among them `others`
+    // stay ahead: after a rename, their advice to prune is better than that for a second instance.
     let mut all = Vec::from_iter(others.chain(instances));
     all.sort_by_key(|it| !it.is_same_program);
     for writer in all {
@@ -70,7 +72,8 @@ pub(super) fn added(
     found.into_values().collect()
 }
 
-/// Replicas, copies of a server in its stack, and services of other stacks with the same image.
+/// The added writers that run the same program as another writer: replicas, copies of a server in its stack, and
+/// services of other stacks with the same image.
 fn second_instances(
     effect: &Effect<'_>,
     after: &Snapshot,
@@ -82,7 +85,8 @@ fn second_instances(
     for (_, new) in effect.services() {
         clashes.extend(instances.added(&earlier, new));
     }
-    // A new label also applies to the other services that mount the volume.
+    // The request changes the labels or the scope of a volume. That also affects the services that mount it and
+    // whose specs stay the same.
     for change in volume_changes {
         if let Change::SetVolumeLabels(id, _) | Change::SetVolumeScope { volume: id, .. } = change
             && let Some(volume) = after.volume(id)
@@ -103,14 +107,16 @@ fn second_instances(
     found
 }
 
-/// Services that begin to write beside others, or do so again.
+/// The findings about services that begin to write to data of other services, or that do so again after they had
+/// stopped.
 fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     let mut joined: BTreeMap<Data, BTreeSet<ServiceId>> = BTreeMap::new();
     let mut stacks = BTreeSet::new();
     for (old, new) in effect.services() {
         let stored = effect.before.service(&new.id);
         let had_stopped = stored.is_some_and(|it| has_stopped_writing(effect.before, it));
-        // A service that runs again joins all of its data anew.
+        // The service was scaled to 0 or was a finished one-shot, and starts again. Others may have begun to
+        // write meanwhile, so all of its data counts as new.
         let runs_again = had_stopped && !is_finished(after, new);
         let written_before = match old {
             Some(old) if !runs_again => written(after, new.id, old),
@@ -122,7 +128,8 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
             if written_before.contains_key(&data) {
                 continue;
             }
-            // Unrelated services often share storage that Swarm doesn't own.
+            // On host paths and unmanaged volumes, only writers of the same stack conflict. So a service without
+            // a stack is not checked there, unless it is the job of `swarm run --like`.
             if has_peers || matches!(data, Data::Volume(_)) {
                 joined.entry(data).or_default().insert(new.id);
             }
@@ -147,13 +154,15 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     found
 }
 
-/// Stopped or exited services that come back beside a plain container or a job of `swarm run --like`. A job
-/// that began before the service's tasks had ended was admitted beside them.
+/// The findings about stopped or exited services that start again while a plain container or a job of
+/// `swarm run --like` writes to their data. A job that began before the service's tasks had ended doesn't
+/// count, because it was already admitted beside them.
 pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
     let mut index = WriterIndex::new(after);
     let mut found = Vec::new();
     for (old, new) in effect.touched_services() {
         let was_down = old.is_some_and(|old| is_down(effect.before, old));
+        // Only a service that this request brings back up counts.
         if !was_down || is_down(after, new) {
             continue;
         }
@@ -206,15 +215,18 @@ impl Case<'_> {
         if self.is_allowed(&writers) {
             return None;
         }
+        // On a volume that Swarm keeps as a single copy, all writers are rivals. Elsewhere only those that
+        // `on_foreign_storage` selects are.
         let is_owned = match data {
             Data::Volume(name) if is_single(view, name, writers.first()?) => true,
-            // Each node has its own copy of such a volume.
+            // An ordinary volume without the scope `single`: each node has its own copy.
             Data::Volume(name) if !was_created_with_options(view, name) => return None,
             // A host path, or storage that Swarm does not own.
             _ => false,
         };
         let is_added = |it: &Service| self.joined.contains(&it.id);
-        // `swarm run --like` is how a user repairs the files of a server that has given up.
+        // A server that has given up is normally still a rival, because the start of its stack brings it back.
+        // It is no rival of `swarm run --like`, which is how a user repairs its files.
         let is_repair = writers.iter().filter(|it| is_added(it)).all(|it| is_one_off(it));
         let has_stopped = if is_repair { is_finished } else { has_stopped_writing };
         // An earlier writer that has stopped is no rival.
@@ -261,7 +273,8 @@ impl Case<'_> {
         if container_host(self.after, self.data).is_some() {
             return false;
         }
-        // Outside a deployment, the declarations of the earlier ones count.
+        // The request is no deployment, as with `swarm service update`. Then a recorded deployment must have
+        // declared all writers.
         let Some(files) = &self.effect.files else {
             return is_declared(self.after, self.data, writers);
         };
@@ -281,6 +294,7 @@ impl Case<'_> {
     /// The advice if a job of `swarm run --like` and a server would run the same command. `new` may be either.
     fn same_command(&self, new: &Service, rivals: &[&Service]) -> Option<String> {
         // `new` is a server that comes back while such a job runs.
+        // The request may change its image or command, so the job is compared with both of its specs.
         let old = self.effect.before.service(&new.id);
         let repeats_new =
             |job: &Service| repeats(job, new) || old.is_some_and(|old| repeats(job, old));
