@@ -46,7 +46,7 @@ pub(crate) struct Ephemeral {
 }
 
 impl Ephemeral {
-    /// The ephemeral data of these services. A job's is only scratch space.
+    /// The ephemeral data of these services. Jobs are left out, because their data is only scratch space.
     pub(crate) fn of<'v>(
         view: &'v Snapshot,
         services: impl IntoIterator<Item = &'v Service>,
@@ -60,6 +60,7 @@ impl Ephemeral {
             if paths.is_empty() {
                 continue;
             }
+            // The tasks of a global service have slot 0.
             let first_slot = if mounter.is_global { 0 } else { 1 };
             // A path that gets a tracked volume keeps its data.
             let tracked = mounter.planned_in(view, first_slot);
@@ -103,7 +104,7 @@ pub fn export_warnings(view: &Snapshot, volume: &Volume) -> Vec<String> {
     let mut warnings = Vec::new();
     for service in users_of(view, name, volume.slot) {
         let annotations = &service.spec.annotations;
-        // Whoever may see this volume may not see the services of another stack.
+        // A user who can see this volume isn't necessarily allowed to see another stack's services.
         if !volume.stack.is_empty() && annotations.stack() != volume.stack {
             continue;
         }
@@ -112,6 +113,7 @@ pub fn export_warnings(view: &Snapshot, volume: &Volume) -> Vec<String> {
         if !is_writer {
             continue;
         }
+        // The service's automatic volumes need an export of their own, unless they are empty.
         for other in mounts.iter().filter(|it| it.is_anonymous && it.name != name) {
             if view.volume_by_name(&other.name).is_some_and(|it| !is_empty(view, it)) {
                 warnings.push(format!(

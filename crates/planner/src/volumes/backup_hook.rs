@@ -17,6 +17,7 @@ fn hosts<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Service> {
         return Vec::new();
     }
     let mut users = users_of(view, volume.name(), volume.slot);
+    // The job of `swarm run --like` or `swarm debug` lasts only as long as its client.
     users.retain(|user| policy.may_run_command_in(&user.spec.annotations) && !user.is_attached());
     users
 }
@@ -27,6 +28,7 @@ pub(crate) fn stop_fault(view: &Snapshot, volume: &Volume) -> Option<OperationFa
     if !hosts.iter().all(|host| host.is_stopped()) {
         return None;
     }
+    // Without a command, or a service to run it in, no stop can hold up the backup.
     let host = hosts.first()?;
     let stack = host.spec.annotations.stack().to_owned();
     Some(OperationFault::HookStopped { volume: volume.name().to_owned(), stack })
@@ -40,10 +42,11 @@ pub(super) fn is_suspended(view: &Snapshot, volume: &Volume) -> bool {
 
 /// Whether the service was started after a stop, and has neither served nor failed since.
 fn is_returning(view: &Snapshot, service: &Service) -> bool {
+    // The service was never stopped.
     if service.started_at == ClusterTime::default() {
         return false;
     }
-    // No task of such a service is going to serve.
+    // A job, or a service that is stopped or scaled to 0, has no task that is going to serve.
     if service.is_turned_off() || service.job.is_some() {
         return false;
     }

@@ -44,6 +44,7 @@ pub(crate) fn initial_scope<'s>(
     }
     // Docker's stack files rely on a copy per node for a cache that several replicas mount.
     let is_cache = |(mounter, spec): (Mounter<'_>, &ServiceSpec)| {
+        // `None` stands for a global service, which has a task on each node.
         let has_replicas = concurrency(spec).is_none_or(|tasks| tasks > 1);
         !mounter.has_compose_rules() && has_replicas && is_shared_by_slots(&mounter, name)
     };
@@ -73,10 +74,12 @@ pub(crate) fn new_volume(
     let user_labels = user_mounts.iter().flat_map(|other| declared_labels(&other.labels));
     let mut labels: BTreeMap<String, String> = user_labels.chain(mount.labels.clone()).collect();
     let declared = declared_labels(&labels);
+    // The record keeps the scope in a field of its own.
     labels.remove(SCOPE_LABEL);
     let annotations = Annotations::of(Kind::Volume, mount.name.clone(), labels);
 
-    // No spec names the volume of an image.
+    // A global service needs a copy on each node. No spec names the volume for an image's `VOLUME`, so
+    // `initial_scope` wouldn't find that service among its users.
     let scope = if mounter.is_global && mount.is_anonymous {
         VolumeScope::PerNode
     } else {

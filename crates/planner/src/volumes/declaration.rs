@@ -83,6 +83,7 @@ impl Declarer<'_> {
         if mounts.is_empty() && !is_claimed {
             return None;
         }
+        // The spec declares the volume as its stack's own, and this request may hand it over.
         let is_adopted = is_claimed && self.may_adopt(view, volume, own_stack);
         // A stack that has lost the volume must not remove the new owner's labels, as when its files
         // begin to call the volume external.
@@ -112,7 +113,7 @@ impl Declarer<'_> {
         if !self.is_admin || stack.is_empty() || volume.stack == stack {
             return false;
         }
-        // A fork's data ends with it, and never mixes with that of another stack.
+        // A fork's data is deleted with the fork, and never mixes with that of another stack.
         if view.fork_of(stack).is_some() || view.fork_of(&volume.stack).is_some() {
             return false;
         }
@@ -137,8 +138,10 @@ impl Declaration<'_> {
         if changes_stack && let Some(restore) = view.restore_in_progress(&volume.stack) {
             return Err(VolumeRefusal::StackIsRestored { volume: name.to_owned(), why: restore });
         }
+        // Only what the declaration changes is applied, so other labels from `swarm volume update` stay.
         let mut labels = volume.annotations.labels.clone();
         apply_difference(&mut labels, &volume.declared, &self.labels);
+        // The record keeps the scope in a field of its own.
         labels.remove(SCOPE_LABEL);
         if changes_stack {
             labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.clone());
@@ -212,8 +215,8 @@ fn has_left(volume: &Volume, stack: &str) -> bool {
     !stack.is_empty() && volume.former_stacks.iter().any(|former| former == stack)
 }
 
-/// Whether the volume is outside the service's stack, although it is named after the service, for an anonymous
-/// mount or a `VOLUME` of its image.
+/// Whether this is one of the service's automatic volumes, and doesn't belong to the service's stack yet. Swarm
+/// makes such a volume for an anonymous mount or an image's `VOLUME`, and names it after the service.
 fn claims_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> bool {
     let name = volume.name();
     if !name.starts_with(&spec.annotations.name) {

@@ -82,6 +82,7 @@ pub(crate) fn awaited_tasks(
 ) -> BTreeMap<ServiceId, (NodeId, u64)> {
     let mut all = BTreeMap::new();
     for volume in view.volumes().filter(|it| it.policy().auto_failover.is_some()) {
+        // Before the switch, the new node is the standby copy's. Afterwards it is the volume's own.
         let target = if is_pending(view, volume, now) {
             volume.activity.standby.as_ref().map(|it| it.node)
         } else if has_just_switched(volume, now) {
@@ -111,8 +112,8 @@ pub(super) fn placed_tasks(view: &Snapshot, service: &Service, node: NodeId) -> 
         as u64
 }
 
-/// Why a volume with the label does not fail over: a condition of [`assess`] isn't met, its failover is stuck,
-/// or the last attempt has failed.
+/// Why a volume that is labeled for automatic failover does not fail over: a condition of [`assess`] isn't
+/// met, its failover is stuck, or the last attempt has failed.
 pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Option<FailoverFault> {
     let allowed = match assess(view, volume, now) {
         Ok(allowed) => allowed,
@@ -135,10 +136,12 @@ pub(super) fn assess<'v>(
     volume: &'v Volume,
     now: ClusterTime,
 ) -> Result<Allowed<'v>, FailoverFault> {
+    // The cluster is a restore drill, or was restored and some nodes haven't reported their copies yet.
     if view.is_drill() || view.unreported_nodes().next().is_some() {
         return Err(FailoverFault::ClusterRestored);
     }
     let source = source_node(view, volume).ok_or(FailoverFault::NoCurrentCopy)?;
+    // The host or its daemon announced the stop, so the node is expected back with all writes.
     if source.status.host_stops || source.status.stopped_at.is_some() {
         return Err(FailoverFault::CleanShutdown { node: hostname(source).to_owned() });
     }
@@ -221,6 +224,7 @@ fn longest_lease(
     let host = hostname(source);
     for volume in &group.volumes {
         let name = volume.name();
+        // A container without a service writes to the volume, and no lease stops it.
         if source.volume(name).is_some_and(|it| it.has_container_writer) {
             return Err(FailoverFault::PlainWriter {
                 volume: name.to_owned(),
@@ -240,7 +244,7 @@ fn longest_lease(
     Ok(longest.unwrap_or_else(|| VolumeLease::duration_for(heartbeat_period(view))))
 }
 
-/// The time and the fault of a failover since the source is down.
+/// When and why a failover has failed during the source's current outage; `None` if none has.
 fn failed_attempt<'v>(
     volume: &'v Volume,
     source: &Node,
@@ -277,6 +281,7 @@ pub(crate) fn warnings(
 ) -> Notices {
     let mut all = Notices::default();
     all.extend(missing_second_node(view, name, policy).map(|it| it.with_advice()));
+    // The other warnings are about an automatic failover, which needs both labels.
     let Some(max_loss) = policy.auto_failover else { return all };
     let Some(interval) = policy.standby else { return all };
 
@@ -315,6 +320,7 @@ pub(crate) fn warnings(
             format_duration(age)
         )));
     }
+    // The specs set a shorter lease than the default.
     if lease < implied {
         all.push(Notice::about(name, |name| format!(
             "the tasks on volume {name} may stop during an election or a restart of the daemon: raise their \

@@ -56,7 +56,7 @@ impl<'v> Home<'v> {
         if let Some(tie) = binding_tie(view, user) {
             return Self::new(user, view.tied_node(tie), &tie.hostname, &tie.folders);
         }
-        // Such a service only follows existing ties.
+        // A service that gets no tie of its own only follows those of others, and there is none.
         if !user.needs_tie {
             return None;
         }
@@ -72,8 +72,10 @@ impl<'v> Home<'v> {
         Self::of(view, &FolderUse::of_spec(spec)?)
     }
 
-    /// `last_hostname` names the node if it was removed. Messages name a folder that the service shares with the
-    /// `recorded` ones, or else its first.
+    /// The home of `user` on `node`. If the node was removed, `node` is `None` and `last_hostname` names it.
+    ///
+    /// Messages name one folder: one that is also among the tie's `recorded` folders, or else the service's
+    /// first. A `FolderUse` has at least one folder, so the result is never `None`.
     fn new(
         user: &FolderUse<'_>,
         node: Option<&'v Node>,
@@ -219,6 +221,7 @@ fn last_node<'v>(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<&'v Node> {
     let is_own_data = |folder: HostFolder| {
         folder.is_writable && user.folders.iter().any(|own| own.overlaps(&folder))
     };
+    // The tasks that have written, or may write, to one of these folders, and aren't being removed.
     let writers = view.tasks_of_service(&service.id).filter(|task| {
         (task.may_run() || task.has_run())
             && task.desired != TaskState::Remove
@@ -241,6 +244,7 @@ pub(super) fn narrow(
         VolumeRule::Blocked(reason) => VolumeRule::Blocked(reason),
         // Its volumes are on another node than its folders.
         VolumeRule::Pinned { node, tie: other, .. } if !home.is(node) => {
+            // The fault of `split` also says how to bring the volume here, so it is preferred.
             let split = Mounter::of_template(template).and_then(|it| home.split(view, &it, slot));
             let apart =
                 TaskFault::FolderApart { tie: home.tie(), other, remedy: home.way_out().into() };
@@ -280,7 +284,8 @@ pub(super) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Se
     found
 }
 
-/// The rule for a group in which a member's folders have a node, or get one in this plan.
+/// The rule for services that must share a node, if the folders of one of these `members` have a node or get
+/// one in this plan; `None` otherwise.
 pub(super) fn group_rule(
     view: &Snapshot,
     members: &[&Service],
@@ -332,6 +337,7 @@ fn starting_node<'v>(
 pub(crate) fn is_left_behind(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let spec = &service.spec;
     let name = &service.spec.annotations.name;
+    // A move is recorded in the service's own tie, so a service without one wasn't moved.
     if !view.folder_ties(spec.annotations.stack()).iter().any(|tie| tie.service == *name) {
         return false;
     }
@@ -374,7 +380,8 @@ pub(crate) fn review(
 fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<VolumeRefusal> {
     let user = FolderUse::of_spec(spec)?;
     let home = Home::of(view, &user)?;
-    // Both specs use one slot, or a scale-down would make an old fault look new.
+    // The old and the new spec are checked in the same slot, the first of the new one. Otherwise a scale-down
+    // would make an old fault look new. A global service, or one without replicas, counts as one task.
     let count = concurrency(&service.spec).unwrap_or(1).max(1);
     let slot = *slot_numbers(view, service.id, &service.spec, count).first()?;
     // Its constraints exclude the node with its folders.
@@ -407,6 +414,7 @@ fn spec_fault(view: &Snapshot, service: &Service, spec: &ServiceSpec) -> Option<
 /// A warning if constraints keep a service away from another one that has the same path.
 fn separate_folder(view: &Snapshot, service: &Service) -> Option<String> {
     let ours = FolderUse::of_spec(&service.spec)?;
+    // No constraint chooses nodes for this service by more than their platform.
     if !ours.is_placed {
         return None;
     }
@@ -459,6 +467,7 @@ pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<Advice> {
     let attempts = tasks.filter(|task| task.status.fault.is_some() || task.has_run());
     let last = attempts.max_by_key(|task| task.meta.created_at)?;
     // The node takes tasks, so the only cause left is a replacement host that lacks the files.
+    // `needs_folders` marks a task on such a host, which must not create a missing folder.
     if !last.needs_folders {
         return None;
     }

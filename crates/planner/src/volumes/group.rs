@@ -68,7 +68,7 @@ impl<'v> VolumeGroup<'v> {
 }
 
 /// The services that must run on the node of a new task, and their `single` volumes in its slot. `own` are
-/// those of the task.
+/// the `single` volumes that the task itself mounts.
 pub(super) fn members<'v>(
     view: &'v Snapshot,
     template: &Template,
@@ -114,6 +114,7 @@ fn add_single_volumes(view: &Snapshot, service: &Service, slot: u64, volumes: &m
         let volume = match view.volume_by_name(&mount.name) {
             Some(tracked) => Volume::clone(tracked),
             // The volumes of a service that waits for a dependency are not tracked yet.
+            // The record is never stored, so any id will do.
             None => new_volume(view, VolumeId::MIN, &mounter, slot, &mount),
         };
         if volume.scope == VolumeScope::Single {
@@ -129,6 +130,7 @@ pub(super) fn anchors(
     slot: u64,
     members: &[&Service],
 ) -> BTreeSet<NodeId> {
+    // The other services that have sidecars, and aren't sidecars themselves.
     let others = members.iter().filter(|it| {
         Some(it.id) != template.service
             && it.spec.task.primary().is_none()
@@ -145,7 +147,8 @@ struct Slot<'v> {
     has_task: bool,
 }
 
-/// The first slots of a service and the slot `also`, each with the `single` volumes of its family.
+/// The service's slots, up to [`MAX_SLOTS`], and the slot `also`. Each comes with the `single` volumes that the
+/// service, its primary or its sidecars mount there.
 fn slots_with_volumes<'v>(view: &'v Snapshot, service: &'v Service, also: u64) -> Vec<Slot<'v>> {
     // A global service has no slots.
     let Some(tasks) = concurrency(&service.spec) else { return Vec::new() };

@@ -40,6 +40,7 @@ pub fn history_policies(view: &Snapshot, node: NodeId) -> Vec<HistoryPolicy> {
     let mut covered = BTreeSet::new();
     let mut policies = Vec::new();
     for volume in view.volumes().filter(|it| it.history().is_some() && has_copy(it)) {
+        // An earlier volume of the same group has added the policy.
         if covered.contains(&volume.id) {
             continue;
         }

@@ -34,6 +34,7 @@ impl HistoryStatus {
 pub fn history_statuses(view: &Snapshot, now: Timestamp) -> BTreeMap<VolumeId, HistoryStatus> {
     let mut all = BTreeMap::new();
     for labeled in view.volumes().filter(|it| it.history().is_some()) {
+        // An earlier volume of the same group has added the status.
         if all.contains_key(&labeled.id) {
             continue;
         }
@@ -79,7 +80,7 @@ fn reported(view: &Snapshot, volume: &Volume, period: Duration, now: Timestamp) 
         volume: volume.name().to_owned(),
         cause: Box::new(cause),
     });
-    // A cut no longer matters once the oldest snapshot is a whole period old.
+    // The node has removed snapshots early. That no longer matters once the oldest one is a whole period old.
     let reach = shortfall.oldest.map(|oldest| now.since(oldest));
     let covers_period = reach.is_some_and(|reach| reach >= period);
     let is_short = shortfall.is_cut && !covers_period;

@@ -20,8 +20,8 @@ use super::writers::{may_write, storage_of_service, storage_of_task, written};
 use crate::facts::mounts::{Mounter, concurrency, was_created_with_options};
 use crate::plan::builder::{PlanBuilder, UnmetDependency};
 
-/// Brings the service's record up to date. Call it before its tasks are planned: the groups of a plan apply in
-/// order.
+/// Updates the record of the storage that the service holds. Call it before the service's tasks are planned,
+/// because a plan's changes apply in order.
 pub(crate) fn record(builder: &mut PlanBuilder<'_>, service: &Service) {
     let view = builder.view;
     let is_held_back = builder.held_back(service.id).is_some();
@@ -96,6 +96,7 @@ fn removed_writer<'v>(view: &'v Snapshot, storage: &Storage) -> Option<&'v Annot
     if !may_be_remote {
         return None;
     }
+    // Tasks outlive their service until they have stopped.
     let task = view.tasks().find(|task| {
         task.service().is_some_and(|id| view.service(&id).is_none())
             && may_write(view, task)
@@ -104,18 +105,18 @@ fn removed_writer<'v>(view: &'v Snapshot, storage: &Storage) -> Option<&'v Annot
     Some(&task.template.service_annotations)
 }
 
-/// Whether the storage of an old task still allows another task with the same spec.
+/// Whether the service may start another task with the spec of this old one, as far as its storage is concerned.
 pub(crate) fn allows_old_spec(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let old_storage = given_up(view, service, task);
     // The service has released some of it, or a successor has taken it.
     if !old_storage.iter().all(|storage| service.holds.contains(storage)) {
         return false;
     }
-    // A successor waits for a paused update.
+    // While the update is paused, the service keeps the storage, and any successor waits.
     if has_paused_update(service) {
         return true;
     }
-    // Otherwise the successor comes first, because both may wait for each other.
+    // Otherwise a service that wants the storage comes first, or the two could wait for each other forever.
     !has_successor(view, service, task)
 }
 
@@ -147,6 +148,7 @@ struct FormerHolder<'v> {
 impl FormerHolder<'_> {
     /// Whether it has a task there, or may get one: a paused update replaces tasks with their old spec.
     fn stays(&self, view: &Snapshot) -> bool {
+        // A service that is scaled to 0 replaces no task.
         let may_return = has_paused_update(self.service)
             && concurrency(&self.service.spec) != Some(0)
             && self.tasks.iter().any(|it| has_previous_spec(self.service, it));
@@ -259,7 +261,8 @@ fn wanted(view: &Snapshot, service: &Service) -> Vec<Storage> {
     all
 }
 
-/// False for a `per-node` volume, which is usually a cache. Each node still delays a task on its own copy.
+/// Whether the storage needs a holder. A `per-node` volume is usually a cache and doesn't: each node delays a new
+/// task itself while an old one writes to its copy.
 fn has_one_copy(view: &Snapshot, storage: &Storage) -> bool {
     // A host folder, or a volume whose options name a device.
     if !storage.path.is_empty() {
@@ -274,6 +277,7 @@ fn has_one_copy(view: &Snapshot, storage: &Storage) -> bool {
 /// Whether the task has the spec to which its service would roll back. Only that old spec can get new tasks.
 pub(crate) fn has_previous_spec(service: &Service, task: &Task) -> bool {
     let Some(previous) = service.rollback_target() else { return false };
+    // The task has that spec, or differs from it only in the versions of its secrets and configs.
     if previous.spec_version == task.spec_version() || task.template.is_rotated_in(&previous.spec) {
         return true;
     }

@@ -54,8 +54,9 @@ fn has_image(task: &Task, image: &str) -> bool {
     task.spec().container().is_some_and(|container| container.image == image)
 }
 
-/// Lets a refused task start because a user has named its image in `spec`. It must follow the other
-/// changes of the service. The state notices the order of any other image by itself.
+/// The change that lets a task start although a volume refuses its image, because a user has explicitly asked
+/// for that same image again in `spec`. It must follow the service's other changes. A different image needs
+/// no such change, because the state records that request itself.
 pub(crate) fn order_again(
     view: &Snapshot,
     service: &Service,
@@ -90,7 +91,8 @@ fn started_on_unrecorded<'v>(
     earlier: &ServiceSpec,
 ) -> Option<(Data, &'v str)> {
     let data = unrecorded_data(view, service.id, earlier, &service.spec)?;
-    // A service that already wrote beside the pruned one has not taken over its data.
+    // `earlier` has another name if it belongs to a service that a deploy has pruned. If `service` wrote to the
+    // data before that deploy too, it has not taken the data over.
     let is_pruned = earlier.annotations.name != service.spec.annotations.name;
     let writes = |spec: &ServiceSpec| written(view, service.id, spec).contains_key(&data);
     if is_pruned && service.previous_spec().is_some_and(writes) {
@@ -110,6 +112,7 @@ fn started_since<'v>(view: &'v Snapshot, service: &Service, earlier: &str) -> Op
         let image = task.spec().container()?.image.as_str();
         // A task that still pulls its image must not keep a mistyped tag from being rolled back.
         let may_have_image = task.status.state >= TaskState::Ready || is_silent(view, task);
+        // The task's spec came after that revision, and has another image.
         let is_newer = task.spec_version() > since && !is_same_image(image, earlier);
         (task.may_have_started() && may_have_image && is_newer).then_some(image)
     })
@@ -169,12 +172,14 @@ fn changed_volume<'v>(
         let has_changed =
             volume.images.iter().any(|it| it.service == *name && it.refuses(image, order));
         let may_have_written = task.may_have_process() || task.may_have_started();
+        // A node that isn't ready can't report a change, so one is assumed.
         (may_have_written && (has_changed || is_silent(view, task))).then_some(volume)
     })
 }
 
 /// The service that took over a volume of the `earlier` spec after a rename, and has changed it with
-/// another image. `present` has the name of `earlier`, and need not mount the volume.
+/// another image. `present` is the service that now has the name of `earlier`, if there is one. It need not
+/// mount the volume.
 pub(crate) fn successor<'v>(
     view: &'v Snapshot,
     present: Option<&Service>,
@@ -182,6 +187,7 @@ pub(crate) fn successor<'v>(
 ) -> Option<&'v str> {
     let name = &earlier.annotations.name;
     let image = earlier.image();
+    // If no service has that name now, no user has asked for the image, and the id is a placeholder.
     let order = present.map(|it| it.order_of(image)).unwrap_or_default();
     let id = present.map_or(ServiceId::MIN, |it| it.id);
     for data in written(view, id, earlier).into_keys() {
@@ -198,8 +204,8 @@ pub(crate) fn successor<'v>(
     None
 }
 
-/// The tasks with the service's image, each with a guarded volume to which the `earlier` spec writes
-/// with another image.
+/// The tasks with the service's current image, each paired with those of its [`guarded`] volumes to which the
+/// `earlier` spec writes too. Empty if both specs have the same image.
 pub(crate) fn newer_tasks<'v>(
     view: &'v Snapshot,
     service: &Service,
@@ -311,7 +317,8 @@ fn volume_of_newer_image<'v>(
     Some(volume)
 }
 
-/// As [`return_warning`], for storage without image records. Swarm cannot restore that, so it has no advice.
+/// Warns that a manual rollback leaves storage without image records, such as a host folder, as a newer image
+/// wrote it. Swarm cannot restore such storage, so the warning has no advice.
 pub(crate) fn unrecorded_return_warning(
     view: &Snapshot,
     service: &Service,

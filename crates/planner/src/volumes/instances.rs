@@ -141,6 +141,7 @@ impl<'v> Instances<'v> {
         if clashes.is_empty() {
             return clashes;
         }
+        // The service is new, so all of its clashes are.
         let Some(old) = before.view.service(&service.id) else { return clashes };
         let starts_again = old.spec != service.spec && is_finished(before.view, old);
         if starts_again {
@@ -151,7 +152,7 @@ impl<'v> Instances<'v> {
         clashes
     }
 
-    /// The same for all services that mount a volume, after a change of its labels or its scope.
+    /// The clashes that a change of a volume's labels or scope adds, for all services that may still write to it.
     pub(crate) fn added_on(&self, before: &Instances<'_>, volume: &str) -> Vec<Clash<'v>> {
         let users = self.view.possible_users(volume).into_iter();
         let running = users.filter(|it| !has_stopped_writing(self.view, it));
@@ -176,6 +177,7 @@ impl<'v> Instances<'v> {
                 rivals.push(Rival::Replicas(write.tasks));
             }
             let is_per_node = !rivals.is_empty() && self.is_per_node(service, &data, write.slot);
+            // Each node has its own copy, so a rival counts only if it may share a node and the image's data path.
             if is_per_node {
                 rivals.retain(|it| self.may_share_data_path(service, &write, it));
             }
@@ -202,7 +204,8 @@ impl<'v> Instances<'v> {
     fn is_per_node(&self, service: &Service, data: &Data, slot: u64) -> bool {
         let view = self.view;
         let Data::Volume(name) = data else { return false };
-        // Under Compose's rules, a backup agent on each node must not turn off the check for a database.
+        // A global service, such as a backup agent, makes the volume `per-node` although this service never
+        // asked for that. Under Compose's rules, this must not turn off the check for a database.
         let mounter = Mounter::of_service(service);
         let is_accidental = mounter.has_compose_rules()
             && !mounter.is_global
@@ -339,6 +342,7 @@ fn runs_after(service: &Service, other: &Service) -> bool {
 fn untracked_writers(view: &Snapshot) -> BTreeMap<Program, Vec<Writer<'_>>> {
     let mut index = BTreeMap::<_, Vec<_>>::new();
     for service in view.services() {
+        // Only the presence of such a mount matters, so the first slot will do.
         if Mounter::of_service(service).untracked_writes(1).next().is_some() {
             for program in Program::of(service) {
                 index.entry(program).or_default().push(Writer::of(view, service));
@@ -382,6 +386,7 @@ fn is_one_per_node(spec: &ServiceSpec) -> bool {
 
 /// Why one node cannot run that many tasks of the spec; `None` if it can.
 pub(super) fn node_limit(spec: &ServiceSpec, tasks: u64) -> Option<String> {
+    // A published port of 0 is chosen by the node, and a `max_replicas` of 0 means no limit.
     let mut ports = spec.endpoint.ports.iter();
     if let Some(port) = ports.find(|it| it.mode == PublishMode::Host && it.published != 0) {
         return Some(format!("only one of them can publish port {} there", port.published));

@@ -96,7 +96,8 @@ fn group_warnings(view: &Snapshot, volume: &Volume, new: &VolumePolicy) -> Vec<S
     notices.lines()
 }
 
-/// Refuses a change of a fork's record, and backups or standby copies in a fork, whose data ends with it.
+/// Refuses a change of the `swarm.fork.*` labels. Also refuses backups or standby copies in a fork, because a
+/// fork's data is deleted with it.
 fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(), VolumeRefusal> {
     if new.fields.fork != volume.annotations.fields.fork {
         return Err(VolumeRefusal::ForkLabels);
@@ -136,7 +137,7 @@ fn not_owned(key: &str, name: &str) -> VolumeRefusal {
     VolumeRefusal::NotOwned { key: key.to_owned(), volume: name.to_owned() }
 }
 
-/// Backups and standby copies need one current copy.
+/// Refuses labels for backups or standby copies on a `per-node` volume, because both need one current copy.
 pub(super) fn check_scope(
     name: &str,
     scope: VolumeScope,

@@ -82,7 +82,8 @@ pub(crate) fn discover<'v>(
     }
 }
 
-/// Data in a pool that is unavailable is no reason to start empty either.
+/// The fault of a node whose unavailable pool may hide a volume of this name. Tasks must then wait instead of
+/// starting empty.
 fn hidden_copy(view: &Snapshot, name: &str) -> Option<VolumeFault> {
     view.nodes().find_map(|node| {
         Some(VolumeFault::PoolUnavailable {
@@ -137,15 +138,17 @@ fn loss_advice(view: &Snapshot, volume: &Volume) -> Advice {
     Advice::of([ways_out(view, volume, None), reset])
 }
 
-/// As [`loss_advice`], if the volume's `node` has another copy of that name.
+/// What to do if the volume's `node` has a copy of that name, but not the current one.
 fn outdated_advice(view: &Snapshot, volume: &Volume, node: &Node) -> Advice {
     let name = volume.name();
     let advice = loss_advice(view, volume);
     let Some(mark) = node.volume(name).and_then(|copy| copy.mark) else { return advice };
+    // The copy belongs to this very volume and is only outdated, so the usual advice applies.
     if mark.volume == volume.id {
         return advice;
     }
-    // The volume was created again after the backup from which the cluster was restored.
+    // The copy has another volume's id: the volume was created again after the backup from which the cluster
+    // was restored. So that copy may have the newest data.
     let host = hostname(last_holder(view, name, mark.volume).unwrap_or(node));
     let adopt = Remedy::harmless(format!(
         "if that copy has the data, run `swarm volume adopt {name} {host}`"
@@ -161,13 +164,16 @@ fn last_holder<'v>(view: &'v Snapshot, name: &str, id: VolumeId) -> Option<&'v N
     own.max_by_key(|(_, mark)| mark.generation).map(|(node, _)| node)
 }
 
-/// A pool with a fault hides its volumes, which are not lost for that.
+/// Fails if the volume's copy may be in a pool that is unavailable. The node can't report such a copy, but it
+/// isn't lost.
 fn check_pool(view: &Snapshot, volume: &Volume, node: &Node) -> Result<(), VolumeFault> {
     let name = volume.name();
     let fault = match &volume.copy {
+        // An adopted copy has its old name until the node renames it, so the pool may hide either name.
         CurrentCopy::Adopted(source) if node.volume(source).is_some() => None,
         CurrentCopy::Adopted(source) => node.pool_fault(source).or_else(|| node.pool_fault(name)),
         CurrentCopy::Initial | CurrentCopy::Recorded { .. } => node.pool_fault(name),
+        // A user has reset the volume, so no existing copy counts.
         CurrentCopy::Empty => None,
     };
     let Some(fault) = fault else { return Ok(()) };
@@ -182,7 +188,8 @@ fn check_pool(view: &Snapshot, volume: &Volume, node: &Node) -> Result<(), Volum
     })
 }
 
-/// A copy of a later generation shows that the state was restored from a backup.
+/// Fails if a node has a later generation of the volume than the managers know. That happens when the cluster
+/// was restored from an older backup.
 fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
     let name = volume.name();
     let is_newer = |node: &&Node| {
@@ -204,20 +211,21 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault
 /// After a restore, a node that has not reported yet may have a newer copy. A user's choice of a copy
 /// since then ends the wait.
 fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
-    // Both are log indexes. In the first generation nobody has chosen a copy, so every unreported node counts.
+    // `chosen_at` and `unreported_since` are log indexes. In the first generation nobody has chosen a copy, so
+    // every unreported node counts.
     let chosen_at = if volume.generation > 1 { volume.meta.spec_version } else { 0 };
     let unreported = view.unreported_nodes().filter(|it| it.unreported_since > chosen_at);
     let mut unreported: Vec<&Node> = unreported.collect();
     unreported.sort_by(|a, b| hostname(a).cmp(hostname(b)));
     let Some(first) = unreported.first() else { return Ok(()) };
-    // Each node may have the only copy of this volume.
+    // The 1 counts this volume, of which each of these nodes may have the only copy.
     let commands =
         unreported.iter().take(MAX_NAMED).map(|node| node.removal_command(view.namesakes(node), 1));
     let remove = Vec::from_iter(commands).join("` and `");
     let action = format!("if these hosts are lost, remove them with `{remove}`");
     let cost = "gives up the volumes on them, and any newer copy";
     let mut remedies = Vec::new();
-    // A user restores a cluster because hosts are lost, so starting those is no advice.
+    // A node that is known only from the backup is presumably lost, so the user isn't told to start it.
     let is_presumed_lost = view.cluster().is_some_and(|cluster| cluster.is_former_node(first));
     if !is_presumed_lost {
         remedies.push(Remedy::harmless("start these nodes"));

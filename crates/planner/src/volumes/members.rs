@@ -112,6 +112,7 @@ pub(crate) fn slot_numbers(
     mounters.retain(|mounter| mounter.id != id);
     mounters.push(Mounter::of_spec(id, spec));
     let is_replicated = matches!(spec.mode, ServiceMode::Replicated { .. });
+    // Only a replicated service with volumes has data that depends on its slot numbers.
     if !is_replicated || !mounters.iter().any(|it| it.may_have_volumes(view)) {
         return (1..=count).collect();
     }
@@ -165,6 +166,7 @@ pub(crate) fn record_slots(
     let mut leaving = volumes(removed);
     leaving.retain(|volume| !volume.activity.is_retired && !is_used_by_others(volume));
     for volume in returning.iter().chain(&leaving) {
+        // The service is planned again at once, to continue when the mark is committed.
         builder.wake(service.id, builder.now);
         toggle_retired(builder, volume);
     }
@@ -219,7 +221,8 @@ pub(super) fn needs_one_copy(name: &str) -> VolumeRefusal {
     VolumeRefusal::MemberNeedsOneCopy { volume: name.to_owned() }
 }
 
-/// Checks a reset, also a forced one: a user may follow the advice for a lost member after its return.
+/// Checks that a reset doesn't discard the data of a healthy member. `--force` doesn't skip this: a user may run
+/// the command that was advised for a lost member after that member has returned.
 ///
 /// # Errors
 ///
@@ -265,6 +268,7 @@ pub(crate) fn nodes_of_others(
     let slots = slot_numbers(view, service.id, &service.spec, service.spec.member_count());
     let others = slots.into_iter().filter(|other| *other != slot);
     let volumes = others.flat_map(|other| own_volumes(view, service, other));
+    // A node that this plan has just chosen comes before the recorded one.
     volumes.filter_map(|it| new.get(it.name()).copied().or(it.node)).collect()
 }
 

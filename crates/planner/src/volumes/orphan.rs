@@ -26,7 +26,8 @@ pub(crate) fn orphaned_writer<'v>(
     Some(writer)
 }
 
-/// The time from which the volume is fenced: the lease of its orphaned writer has expired.
+/// The time from which the volume is fenced: the lease of its orphaned writer has expired. Without such a
+/// writer the time is zero, so nothing waits.
 ///
 /// # Errors
 ///

@@ -9,8 +9,8 @@ use super::folders::Home;
 use crate::facts::constraint;
 use crate::facts::mounts::{concurrency, is_socket};
 
-/// Warns a service that begins to write to a folder which another stack has on another node. Only such a
-/// change reads all ties.
+/// Warns a service that begins to write to a folder which another stack has on another node. Reading the ties
+/// of all stacks is skipped unless the service's writable paths change.
 pub(crate) fn warning(view: &Snapshot, old: Option<&ServiceSpec>, new: &Service) -> Option<String> {
     let own_paths = written_paths(&new.spec);
     if old.is_some_and(|old| written_paths(old) == own_paths) {

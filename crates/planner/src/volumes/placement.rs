@@ -171,6 +171,7 @@ fn unusable(volume: &Volume, fault: &VolumeFault) -> TaskFault {
 /// The fault for two volumes that one group needs.
 pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) -> TaskFault {
     let tie = |(name, node): (&str, &Node)| Tie::volume(name, hostname(node));
+    // The fault also names a volume whose node isn't ready, if there is one.
     let absent = [second, first].into_iter().find(|(_, it)| it.status.state != NodeState::Ready);
     TaskFault::VolumesApart { first: tie(first), second: tie(second), absent: absent.map(tie) }
 }
@@ -183,6 +184,7 @@ fn group(
     own: Vec<&Volume>,
     new: &NewBindings,
 ) -> Result<VolumeRule, TaskFault> {
+    // What holds the group together, for messages.
     let shared = if !own.is_empty() {
         "volumes"
     } else if is_primary(view, &template.service_annotations) {
@@ -204,7 +206,7 @@ fn group(
     if let Some(tied) = folders::group_rule(view, &members, suits_all, new) {
         return Ok(tied);
     }
-    // For one task, the other filters give more precise reasons.
+    // The group is just this task, and the scheduler's other filters give more precise reasons for one task.
     if members.len() <= 1 && members.iter().all(|member| task_count(member, &volumes) <= 1) {
         return Ok(VolumeRule::Any);
     }
@@ -237,6 +239,7 @@ fn add_resources(
         counts.push((&member.spec.task, count));
         let has_all_slots = shares_among_slots(member, volumes);
         for task in view.tasks_of_service(&member.id).filter(|task| task.may_run()) {
+            // If each slot has its own volumes, only this slot's task is in the group.
             if has_all_slots || task.slot == slot {
                 add_held(group, task);
             }
@@ -312,6 +315,7 @@ pub fn image_volumes(
     let mounter = mounter.ok_or(ImageVolumeRefusal::NotKept)?;
     let known = mounter.in_slot(view, task.slot).into_iter().filter(|it| it.is_anonymous);
     let all: BTreeSet<String> = known.map(|it| it.target).chain(paths.iter().cloned()).collect();
+    // `paths` comes from the node and may repeat a path, so its own length is limited too.
     if all.len().max(paths.len()) > MAX_ANONYMOUS {
         return Err(ImageVolumeRefusal::TooMany { limit: MAX_ANONYMOUS });
     }
@@ -327,8 +331,8 @@ pub fn image_volumes(
                 created
             }
         };
-        // If a new volume has pre-existing data, the rejection must still create it: the scheduler then
-        // places the next task accordingly.
+        // A new volume may have pre-existing data on another node. This task then can't use it, but the volume
+        // is still created, so that the scheduler places the next task on that node.
         let is_usable_here = match locate(view, &volume, |_| true) {
             Ok(Some(node)) => task.node == Some(node.id),
             Ok(None) => true,
@@ -347,14 +351,15 @@ pub fn image_volumes(
     if mounts.len() == paths.len() {
         changes.push(Change::AddTaskVolumes(task.id, mounts));
     }
+    // The task can't have its volumes, and no new volume has to be recorded.
     if changes.is_empty() {
         return Err(ImageVolumeRefusal::Elsewhere);
     }
     Ok(changes)
 }
 
-/// If no manager could read the image, the plan couldn't warn of a changed data path. So a new volume
-/// must not take the place of a task with data.
+/// Refuses a new, empty volume for a task that replaces one with another image and with volumes, if no manager
+/// could read the new image. The deploy's plan then couldn't warn the user that the data path has changed.
 fn check_planned(
     view: &Snapshot,
     task: &Task,

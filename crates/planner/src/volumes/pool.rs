@@ -63,12 +63,13 @@ impl<'v> VolumeGroup<'v> {
         self.volumes.iter().any(|it| it.needs_pool())
     }
 
-    /// Where its volumes belong; `None` if each one stays where it is. A volume that has left the pool takes no
-    /// later member of its group with it, because no admin has asked for that.
+    /// Where the group's volumes belong; `None` if each one stays where it is.
     pub(crate) fn wanted_storage(&self, view: &Snapshot) -> Option<Storage> {
         if self.needs_pool() {
             return Some(Storage::Pool);
         }
+        // An admin has removed the last label that needed the pool. The flag stays set after the conversion,
+        // but a plain volume doesn't count: no admin has asked to convert a volume that joins the group later.
         let is_leaving = |it: &&Volume| it.activity.leaves_pool && !is_plain(view, it);
         self.volumes.iter().any(is_leaving).then_some(Storage::Plain)
     }
@@ -141,6 +142,7 @@ pub(super) fn announcement(view: &Snapshot, name: &str) -> Option<Notice> {
 
 /// Whether the data of the volume of that name is in a plain directory.
 fn has_plain_data(view: &Snapshot, name: &str) -> bool {
+    // The record already says which copy counts, or the volume is `per-node` and has no current copy.
     if let Some(volume) = view.volume_by_name(name)
         && (volume.copy != CurrentCopy::Initial || volume.scope == VolumeScope::PerNode)
     {

@@ -26,6 +26,7 @@ impl Protection {
         let new_retention = new.retention.unwrap_or_default();
         // The old rules keep some backups that the new ones don't.
         let keeps_less = old_retention.union(new_retention) != new_retention;
+        // Retention and the command refine the schedule, and a failover refines the standby copy.
         let all = [
             (Self::Schedule, drops_schedule),
             (Self::Retention, keeps_less && !drops_schedule),

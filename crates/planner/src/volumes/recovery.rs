@@ -55,6 +55,7 @@ impl Recovery {
     fn advice(self, view: &Snapshot, volume: &Volume, force_flag: &str) -> String {
         let name = volume.name();
         let backup = volume.activity.last_backup.as_ref();
+        // A restore or failover has taken the volume back to a state before its last backup.
         let is_abandoned = backup.is_some_and(|it| Lineage::of(volume).has_abandoned(it.taken_at));
         match self {
             Self::Standby => {
@@ -77,7 +78,8 @@ impl Recovery {
     }
 }
 
-/// A restore gives up the standby copy until the next round, but that node keeps the volume's history.
+/// The node that had the volume's standby copy, if it is still up and the volume has history. A restore gives
+/// up the standby copy until the next round, but that node keeps the snapshots.
 fn former_standby_with_history(view: &Snapshot, volume: &Volume) -> Option<NodeId> {
     if volume.activity.standby.is_some() || period(view, volume).is_none() {
         return None;
@@ -92,7 +94,8 @@ fn former_standby_with_history(view: &Snapshot, volume: &Volume) -> Option<NodeI
     former.map(|it| it.node)
 }
 
-/// `--at now` follows the volume's lineage, and takes a backup if that is newer than the history.
+/// The command that restores the volume from the history on `node`. `--at now` skips abandoned states, and uses
+/// a backup instead if that is newer than the history.
 fn newest_state_advice(view: &Snapshot, name: &str, node: NodeId, force_flag: &str) -> String {
     let host = view.node(&node).map(|it| it.reference(view.namesakes(it)));
     let host = host.unwrap_or_default();
@@ -180,7 +183,8 @@ fn is_lost(view: &Snapshot, volume: &Volume) -> bool {
     volume.node.is_some_and(|node| view.is_down(node) || locate(view, volume, |_| true).is_err())
 }
 
-/// As [`member_of`], if a member on another node is healthy. An empty member gets its data from there.
+/// The service and slot of the member that owns the volume, if a member on another node is healthy. An empty
+/// replacement gets its data from there.
 fn replaceable<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
     let (service, slot) = member_of(view, volume)?;
     let has_source = view.tasks_of_service(&service.id).any(|task| {
@@ -190,8 +194,9 @@ fn replaceable<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, 
     has_source.then_some((service, slot))
 }
 
-/// The other lost volumes of a replaceable member that has lost this one. A reset includes them, because each
-/// would keep the member from starting. A volume with a standby copy is not included: a reset forgets that copy.
+/// If this volume is lost and its member can be replaced: the member's other lost volumes. A reset includes them,
+/// because each would keep the member from starting. A volume with a standby copy is not included: a reset
+/// forgets that copy.
 #[must_use]
 pub fn lost_with<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Volume> {
     let Some((service, slot)) = replaceable(view, volume) else { return Vec::new() };

@@ -22,6 +22,7 @@ pub fn release_volume(
     removal: Removal,
 ) -> Result<(Option<Change>, Vec<String>), DiscardRefusal> {
     let name = &copy.name;
+    // After a cluster restore, the copy may belong to a service that the managers don't know.
     if removal == Removal::Prune && view.unreported_nodes().next().is_some() {
         return Err(DiscardRefusal::UnknownUsers { volume: name.to_owned() });
     }
@@ -40,12 +41,13 @@ pub fn release_volume(
 
     let usage = check_referrers(view, Some(node), name, volume, removal);
     let is_unused = usage.is_ok();
-    // A user may remove a copy without the volume's data by name, even while services use the volume.
+    // A user who names a copy may remove it even while services use the volume, unless it has the volume's data.
     let mut warnings = if removal == Removal::Named && !has_data { Vec::new() } else { usage? };
 
     // A prune spares a copy that was once a volume's, because it may have data that no other copy has.
     let is_stale = match volume {
         Some(volume) => volume.scope == VolumeScope::Single && !is_current_copy,
+        // The managers have no record, but the mark shows that they once tracked the copy.
         None => copy.mark.is_some(),
     };
     if is_stale && removal == Removal::Prune {
@@ -139,14 +141,15 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
         // No node is bound yet, so the first task would use the only copy there is.
         None => {
             let is_only = view.nodes_reporting(volume.name()).all(|holder| holder.id == node.id);
+            // A copy without a mark is pre-existing data, which the first task would adopt.
             let is_own = copy.mark.is_none_or(|mark| mark.volume == volume.id);
             volume.copy == CurrentCopy::Initial && is_only && is_own
         }
     }
 }
 
-/// True if the referrer needs the volume. A service needs those that its image is known to declare, and a prune
-/// also spares those that an image may declare.
+/// True if the referrer needs the volume. A current service also needs the volumes for the known `VOLUME` paths
+/// of its image. A prune is more careful, and spares any volume that an image may declare.
 fn is_mounted(
     view: &Snapshot,
     referrer: Referrer<'_>,
@@ -159,6 +162,7 @@ fn is_mounted(
         Referrer::Service(service) => Mounter::of_service(service),
         Referrer::Previous(service, spec) => Mounter::of_spec(service.id, spec),
         Referrer::Revision(_, spec) => {
+            // The service of a past deployment may be gone, and then the id is a placeholder.
             let id =
                 view.service_by_name(&spec.annotations.name).map_or(ServiceId::MIN, |it| it.id);
             Mounter::of_spec(id, spec)

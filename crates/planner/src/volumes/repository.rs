@@ -17,6 +17,7 @@ pub fn repository_refusal(view: &Snapshot) -> Option<CopyFault> {
         RepositoryState::Unclaimed => CopyFault::Unclaimed,
         RepositoryState::Foreign => CopyFault::Foreign,
         RepositoryState::Missing => CopyFault::Vanished,
+        // After `--force-new-cluster`, the excluded managers may still save backups there.
         RepositoryState::Forced if view.unreported_nodes().next().is_some() => CopyFault::Contested,
         RepositoryState::Owned | RepositoryState::Forced => return None,
     })
@@ -30,6 +31,7 @@ pub(super) fn record_damage(
     activity: &mut VolumeActivity,
 ) {
     use OperationKind::{Backup, Check, Restore, RestoreAs};
+    // `volume` still has the operation that has ended, and `activity` already has its outcome.
     let Some(operation) = volume.operation() else { return };
     let has_failed_check = activity.outcome(Check).is_some_and(|last| shows_damage(volume, last));
     let has_succeeded = outcome.fault.is_none();

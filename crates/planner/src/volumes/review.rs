@@ -104,7 +104,8 @@ fn review(
     declarations: Vec<Declaration<'_>>,
 ) -> Result<VolumeReview, VolumeRefusal> {
     let found = Findings::of(view, id, new, &declarations, 1);
-    // A warning is not new only because a scale-down removes the slots before its own.
+    // Only the first slot gets warnings, and a scale-down can make a later slot the first. So the old spec is
+    // checked up to that slot, or its warnings would look new.
     let known = match old {
         Some(old) => Findings::of(view, id, old, &[], found.last_warned_slot),
         None => Findings::default(),
@@ -147,7 +148,8 @@ fn effective_mounts(
     mounts
 }
 
-/// As [`on_different_nodes`]. The managers cannot move a volume that no service has mounted yet.
+/// The refusal for two volumes of one task that are on different nodes. If no service has mounted the second
+/// one yet, the managers cannot move it, so the advice differs.
 fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> VolumeRefusal {
     let fault = Box::new(on_different_nodes(first, second));
     let name = second.0;
@@ -157,6 +159,8 @@ fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> 
     }
 }
 
+/// Refuses a volume name that another stack has taken, although this stack has the better claim to it.
+///
 /// The stacks `shop` and `shop_x` can both derive the name `shop_x_data`. If `shop` was first, its
 /// deployer would get the data of `shop_x`.
 fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<VolumeRefusal> {
@@ -166,6 +170,8 @@ fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<VolumeR
         .then(|| VolumeRefusal::OfOtherStack { volume: name.to_owned(), stack: other.to_owned() })
 }
 
+/// Refuses a driver or options for a tracked volume of which a node has an ordinary copy.
+///
 /// A node that has the volume would ignore the options, and the managers would no longer guard its
 /// data. On any other node the task would start without that data.
 fn options_on_tracked(view: &Snapshot, name: &str) -> Option<VolumeRefusal> {
@@ -196,6 +202,7 @@ impl Findings {
     ) -> Self {
         let mut findings = Self::default();
         let mounter = Mounter::of_spec(id, spec);
+        // `start-first` can't be honored for a host folder or a volume with options that the tasks write to.
         if starts_first(spec) && concurrency(spec) != Some(0) {
             for (data, _) in mounter.untracked_writes(1) {
                 let share = data.how_to_share(view, id, spec);
@@ -306,7 +313,7 @@ impl Findings {
         let mut group = Vec::new();
         for mount in singles {
             let policy = failover_policy(view, mount);
-            // An automatic volume without the label fails over with the others.
+            // An automatic volume without a standby label of its own fails over with the others.
             let is_automatic = mounts.iter().any(|it| it.is_anonymous && it.name == mount.name);
             if is_automatic && policy.standby.is_none() {
                 continue;
@@ -321,9 +328,11 @@ impl Findings {
     /// Warns of the image's `VOLUME` paths whose data is deleted with each task.
     fn ephemeral(&mut self, view: &Snapshot, mounter: &Mounter<'_>, spec: &ServiceSpec) {
         let mut paths = mounter.image_paths(view);
+        // The job of `swarm run --like` or `swarm debug` lasts only as long as its client, so it needs no warning.
         if paths.is_empty() || spec.task.container().is_some_and(|it| it.attached) {
             return;
         }
+        // The tasks of a global service have slot 0.
         let first_slot = if mounter.is_global { 0 } else { 1 };
         // A path that gets a tracked volume keeps its data.
         let tracked = mounter.planned_in(view, first_slot);
@@ -431,6 +440,7 @@ impl Findings {
                 None => self.warnings.push(shared),
             }
         }
+        // A later slot would repeat the warning below.
         if slot > self.last_warned_slot {
             return;
         }

@@ -51,6 +51,7 @@ pub(crate) fn missing_second_node(
     if policy.standby.is_none() || !view.is_single_host() {
         return None;
     }
+    // `swarm node add` keeps a new node paused for a while, so the second node may exist already.
     let mut unused = view.nodes().filter(|it| it.status.activated_at.is_none());
     let remedy = match unused.find(|it| it.spec.availability == Availability::Pause) {
         Some(paused) => activation(view, paused),
@@ -71,7 +72,7 @@ pub(crate) fn first_round_delayed_until(
 }
 
 /// The time after `now` at which the tasks of a new volume will have been healthy for `period`, at most
-/// [`MAX_FIRST_DELAY`] after its creation.
+/// [`MAX_FIRST_DELAY`] after its creation. `None` if that time has passed, or the volume isn't new.
 pub(super) fn initializes_until(
     view: &Snapshot,
     volume: &Volume,
@@ -131,8 +132,9 @@ pub(crate) fn standby_problem(view: &Snapshot, volume: &Volume) -> Option<Failov
     None
 }
 
-/// True if the next round must not wait for the interval of the volume. The volume with the newest copy
-/// decides: groups can overlap by unused slots, and their rounds would otherwise trigger each other.
+/// True if a failover can't use the standby copy, so that the next round must not wait for its interval. Only the
+/// group's volume with the newest copy asks for that round: groups can overlap by unused slots, and their rounds
+/// would otherwise trigger each other.
 pub(crate) fn needs_early_round(view: &Snapshot, volume: &Volume) -> bool {
     let taken_at = |it: &Volume| it.activity.standby.as_ref().map(|standby| standby.taken_at);
     standby_problem(view, volume).is_some()

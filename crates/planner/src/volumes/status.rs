@@ -120,10 +120,11 @@ impl VolumeStatus {
     #[must_use]
     pub fn restore_node(&self, view: &Snapshot) -> Option<NodeId> {
         let backup = self.volume.activity.last_backup.as_ref()?;
+        // A partial backup has only the folder of `swarm.backup.path`, so it can't replace the volume.
         if backup.is_partial || !self.is_out_of_reach(view) {
             return None;
         }
-        // The volume has gone back to an earlier state since. Its problem names the command for that case.
+        // The volume has gone back to a state before that backup. Its `problem` names the command for that case.
         if Lineage::of(&self.volume).has_abandoned(backup.taken_at) {
             return None;
         }
@@ -160,6 +161,7 @@ fn status_of(view: &Snapshot, volume: &Arc<Volume>) -> VolumeStatus {
     };
     // A `per-node` volume never has a node, so only its copies show that it has data.
     let is_new = found.is_none() && (volume.scope == VolumeScope::Single || copies.is_empty());
+    // Only a move or a conversion has a last pass, which copies the final changes after the tasks have stopped.
     let (state, problem) = if kind.is_some_and(OperationKind::has_last_pass) {
         (VolumeState::Moving, None)
     } else if kind.is_some_and(OperationKind::switches_copy) {

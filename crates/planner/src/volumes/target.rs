@@ -30,6 +30,7 @@ impl Rank {
         let mut marks = node.volumes.iter().filter(|it| it.is_pooled).filter_map(|it| it.mark);
         Self {
             failure: activity.failed_targets.iter().position(|it| *it == node.id),
+            // The health of the node's pool counts only for a volume that is in a pool itself.
             has_pool_problem: node.pool.as_ref().is_some_and(|it| !it.is_healthy())
                 && is_pooled(view, volume),
             lacks_standby: activity.standby.as_ref().is_none_or(|it| it.node != node.id),
@@ -44,7 +45,8 @@ pub(super) fn check_target(
     group: &VolumeGroup<'_>,
     id: NodeId,
 ) -> Result<(), OperationFault> {
-    // For a node that takes no tasks, `check_host` gives the reason.
+    // The node has no address at which other nodes could send it the data. If it takes no tasks either,
+    // `check_host` gives that reason instead.
     if let Some(node) = ready(view, id)
         && node.takes_tasks()
         && node.peer_addr().is_none()

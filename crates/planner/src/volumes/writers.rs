@@ -242,6 +242,7 @@ impl<'s> Mounter<'s> {
         let mut storage = Storage { volume, ..Storage::default() };
         let Some(mount) = self.mount_at(target) else { return storage };
         storage.subpath = mount.volume.as_ref().map(|it| it.subpath.clone()).unwrap_or_default();
+        // The volume's options say where its files are, as in `device=:/export` and `o=addr=nas` for NFS.
         if let Some(device) = driver_option(mount, "device").and_then(|it| self.fill(it, slot)) {
             let mut settings = driver_option(mount, "o").unwrap_or_default().split(',');
             let address = settings.find_map(|it| it.strip_prefix("addr=")).unwrap_or_default();
@@ -264,7 +265,8 @@ impl<'s> Mounter<'s> {
             if mount.read_only || is_shared {
                 return None;
             }
-            // Volumes with different names and one device are the same data, so the placeholders stay in the name.
+            // If each task gets another volume name but the same device, all tasks write to the same data. The
+            // placeholders then stay in the name, so that it is equal in all slots.
             let has_one_device =
                 driver_option(mount, "device").is_some_and(|it| !it.contains(".Task"));
             let source = if has_one_device && mount.source.contains(".Task") {
@@ -277,8 +279,8 @@ impl<'s> Mounter<'s> {
     }
 }
 
-/// Whether a task writes, or may start to. On a lost node it no longer counts once it has the order to stop:
-/// only a lease can end that wait.
+/// Whether a task writes, or may start to. A task on a lost node no longer counts once it has been told to stop,
+/// because that node may never confirm the stop. Only a lease can stop such a task.
 pub(super) fn may_write(view: &Snapshot, task: &Task) -> bool {
     if task.wanted() {
         !task.status.state.is_terminal()
@@ -335,11 +337,13 @@ pub(crate) fn is_declared(view: &Snapshot, data: &Data, writers: &[&Service]) ->
         let Some((entry, _)) = deployment.service(&writer.spec.annotations.name) else {
             return false;
         };
+        // The deployment has the writer's current task spec, or another one that also writes to the data.
         let writes = |spec: &ServiceSpec| {
             spec.task == writer.spec.task || written(view, writer.id, spec).contains_key(data)
         };
         entry.is_declared && entry.spec.as_ref().is_some_and(writes)
     };
+    // A deployment declares the services of only one stack, so any writer's stack will do.
     let stack = writers.first().map_or("", |it| it.spec.annotations.stack());
     let deployments = in_force(view, stack);
     deployments.iter().any(|deployment| writers.iter().all(|it| declares(deployment, it)))
