@@ -33,7 +33,8 @@ impl Goal<'_> {
         self.named.is_some_and(|named| named.moment() == state.moment())
     }
 
-    /// Whether volumes without a state of the named moment are chosen by time.
+    /// Whether a volume without a state of the named moment gets its newest state up to that time. If not, as for a
+    /// restore point, it keeps its data. Always true if the user has named only a time.
     fn goes_by_time(self) -> bool {
         self.named.is_none_or(|it| matches!(it.kind, History(Periodic | Removed) | Backup))
     }
@@ -62,13 +63,14 @@ impl Timeline {
         node: Option<NodeId>,
         steps_left: usize,
     ) -> Result<Choice, ChoiceError> {
-        // While a volume's own node doesn't answer, another node's older state would be chosen.
+        // A volume's own node hasn't listed its history. Refuse unless the user has named a node, because an older
+        // state on another node would be chosen unnoticed.
         if node.is_none()
             && let Some(gap) = self.silent_home()
         {
             return Err(ChoiceError::HomeSilent(gap.clone()));
         }
-        // The stack only mounts volumes that aren't its own, so the user must restore those.
+        // The stack has no saved states, but mounts volumes that it doesn't own. The user must restore those directly.
         let volumes = self.outside_volumes();
         if self.has_nothing_saved() && !volumes.is_empty() {
             return Err(ChoiceError::OnlyOutside { subject: self.subject.clone(), volumes });
@@ -128,8 +130,8 @@ impl Timeline {
                 choice.unchanged.push(Unchanged { volume: name.clone(), reason });
                 continue;
             };
-            // The newest state by that time is one that was replaced, and the managers don't know which data the
-            // volume got instead.
+            // The newest state before that time is one that a restore set aside, so the volume had other data by then.
+            // Refuse if the managers have no record of which data that was.
             let was_replaced = goal.goes_by_time() && state.kind == History(Replaced);
             if was_replaced && !volume.lineage.records_end_of(state) {
                 let subject = self.subject.clone();
@@ -164,7 +166,7 @@ impl Timeline {
         choice: &Choice,
         goal: Goal<'_>,
     ) -> Result<Option<Timestamp>, ChoiceError> {
-        // The user has named the moment.
+        // A moment that the user has named is never replaced by an earlier one.
         if goal.named.is_some() {
             return Ok(None);
         }
@@ -173,6 +175,7 @@ impl Timeline {
         // The point as a whole was complete only when its last volume was.
         let point_time = self.find(&point.id)?.until;
         let has_later_state = choice.states.iter().any(|state| state.until > point_time);
+        // If the goal already is that point's time, choosing again would give the same result.
         Ok((has_later_state && point_time < goal.time).then_some(point_time))
     }
 
@@ -181,16 +184,18 @@ impl Timeline {
         Ok(find_state(&self.subject, &self.states, &self.gaps, id)?)
     }
 
-    /// The volumes whose backups could change the choice from this timeline, which has none yet.
+    /// The volumes whose backups must be listed because they could change the choice. The timeline has only the
+    /// nodes' local states so far.
     pub(super) fn repositories_for(&self, target: &Target, node: Option<NodeId>) -> Vec<String> {
         // An id that no local state has may be that of a backup, so the error is ignored.
         let goal = self.goal(target).ok();
-        // No backup is part of a restore point, or of another moment that allows no choice by time.
+        // The target is a restore point or a similar local snapshot. Only states of exactly that moment count, and
+        // no backup is one of them.
         let is_local_moment = goal.is_some_and(|goal| !goal.goes_by_time());
         if is_local_moment || matches!(target, Target::BeforeRelease(_)) {
             return Vec::new();
         }
-        // If the local states allow no choice, nothing is chosen.
+        // An error only means that no local state fits, and `chosen` is then empty.
         let chosen = self.choose(target, node).unwrap_or_default().states;
         let mut names = BTreeSet::from_iter(self.needing_backups(&chosen));
         for state in &chosen {
@@ -204,17 +209,18 @@ impl Timeline {
         Vec::from_iter(names)
     }
 
-    /// The volumes that may have a better backup than their `chosen` state; all if nothing is chosen.
+    /// The volumes that may have a better backup than their `chosen` state. If nothing is chosen, these are all
+    /// volumes that can be restored.
     fn needing_backups(&self, chosen: &[SavedState]) -> Vec<String> {
         let mut needy = Vec::new();
         for (name, volume) in self.volumes.iter().filter(|(_, it)| it.exclusion.is_none()) {
-            // The history on its own node has a state.
+            // A state from the history on the volume's own node was chosen, so no backup is needed.
             let is_own = |state: &SavedState| state.volume == *name && state.node == volume.node;
             if volume.has_history && chosen.iter().any(is_own) {
                 continue;
             }
-            // A volume that is younger than the other volumes' states may have been created again. It then has no
-            // record of its predecessor's backups.
+            // The volume has no chosen state, and was created after all the others' states. It may have been removed
+            // and created again, and then knows nothing of the backups made under its name before.
             let may_have_predecessor = chosen.iter().all(|state| {
                 state.volume != *name && volume.created_at.is_some_and(|at| at > state.until)
             });
@@ -258,6 +264,7 @@ impl Timeline {
                 *newest = number.max(*newest);
             }
         }
+        // A state without a generation, such as a backup, always passes.
         let is_newest_generation = |state: &SavedState| {
             state.generation.is_none_or(|(id, number)| newest_generations.get(&id) == Some(&number))
         };
@@ -273,7 +280,8 @@ impl Timeline {
             if wanted.is_some() && state.node.is_some() && state.node != wanted {
                 continue;
             }
-            // The volumes of one task get the same moment. A removal is the exception: they are removed one by one.
+            // A volume must get the named moment if another volume of its task (a mate) does. The snapshot taken at a
+            // removal is the exception, because volumes are removed one by one.
             let follows_mate = volume.mates.iter().any(|mate| volumes_in_moment.contains(mate))
                 && goal.named.is_some_and(|named| named.kind != History(Removed));
             let fits = if volumes_in_moment.contains(&state.volume) || follows_mate {
@@ -288,7 +296,8 @@ impl Timeline {
         candidates
     }
 
-    /// Whether the state was complete by `time`, and the data that its volume had then descends from it.
+    /// Whether the state was complete by `time`, and no restore or failover had discarded it by then. If a restore
+    /// at noon went back to 9:00, the snapshot of 10:00 is not live at 13:00.
     fn was_live(&self, state: &SavedState, time: Timestamp) -> bool {
         let Some(volume) = self.volumes.get(&state.volume) else { return false };
         state.until <= time && volume.lineage.leads_to(state, time)
@@ -347,7 +356,8 @@ impl Timeline {
 
     /// False for a volume that was created after the goal, or that is removed.
     fn existed_at(&self, volume: &TimelineVolume, goal: Goal<'_>) -> bool {
-        // A release creates its new volumes a moment before its restore point is taken.
+        // A release creates its new volumes a moment before its restore point is taken. They don't belong to the
+        // saved revision, so the volume must also be older than the release that followed that revision.
         let saved_revision = goal.named.and_then(|state| state.revision);
         let next_number = saved_revision.map(|revision| revision.number.saturating_add(1));
         let next_release =
@@ -360,7 +370,8 @@ impl Timeline {
 /// States by the name of their volume.
 type Candidates<'t> = BTreeMap<&'t str, Vec<&'t SavedState>>;
 
-/// The newest candidate that the volume's mates have too, or else its newest. Prefers its own node.
+/// The volume's newest candidate whose moment its mates (the volumes mounted with it) have too, or else simply its
+/// newest. If two nodes keep that state, the volume's own node wins.
 fn pick<'t>(
     name: &str,
     volume: &TimelineVolume,
@@ -380,7 +391,8 @@ fn is_shared_with_mates(
     volume: &TimelineVolume,
     candidates: &Candidates<'_>,
 ) -> bool {
-    // Volumes are removed or replaced one by one, but only after their writers have stopped.
+    // Volumes are removed or replaced one by one, so these states share no moment. They still match, because their
+    // writers had stopped.
     if matches!(state.kind, History(Removed | Replaced)) {
         return true;
     }
@@ -390,7 +402,8 @@ fn is_shared_with_mates(
     })
 }
 
-/// A volume that was removed by the requested time stays so, unless that leaves nothing to restore.
+/// Takes the volumes that had been removed by the requested time out of the choice. They stay in if the user has
+/// named a removed volume's snapshot, or if nothing else would be restored.
 fn leave_removed(choice: &mut Choice, goal: Goal<'_>) {
     let is_removed = |it: &SavedState| it.kind == History(Removed);
     if goal.named.is_some_and(is_removed) || choice.states.iter().all(is_removed) {

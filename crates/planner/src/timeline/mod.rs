@@ -191,6 +191,7 @@ impl Timeline {
 fn describe(view: &Snapshot, status: &VolumeStatus) -> TimelineVolume {
     let volume = &*status.volume;
     let group = VolumeGroup::of(view, volume);
+    // A group can be split over nodes. A task can only mount the volumes on one node together.
     let mates =
         group.volumes.iter().filter(|other| other.id != volume.id && other.node == volume.node);
     let node = status.node.and_then(|id| view.node(&id));

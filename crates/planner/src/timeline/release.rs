@@ -31,6 +31,7 @@ fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[&S
     match entry.action {
         DeployAction::Keep | DeployAction::Await => true,
         DeployAction::Create | DeployAction::Remove => false,
+        // The update counts as unchanged if the revision that this deployment wrote is only a restart.
         DeployAction::Update => services
             .iter()
             .filter(|it| it.spec.annotations.name == entry.name)
@@ -60,7 +61,7 @@ impl Timeline {
     /// unchanged files.
     pub(super) fn find_repeats(&mut self, services: &[&Service]) {
         for deployment in self.deployments.iter().filter(|it| !it.is_rollback) {
-            // After a rollback, the same files bring the undone migration back.
+            // A deployment right after a rollback is never a repeat: the same files bring the undone migration back.
             let follows_deploy = self.deployments.iter().any(|previous| {
                 previous.revision + 1 == deployment.revision && !previous.is_rollback
             });
@@ -70,7 +71,8 @@ impl Timeline {
         }
     }
 
-    /// A state of the last restore point of that revision, or else of the one before the last release.
+    /// One state of the restore point to return to: the last one with that revision's data, or without a revision
+    /// the one before the last release. Fails if there is none, or if the same rollback seems to have run already.
     pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, ChoiceError> {
         let found = match revision {
             Some(number) => self.point_of(number),
@@ -84,7 +86,8 @@ impl Timeline {
             let subject = self.subject.clone();
             return Err(ChoiceError::NoRestorePoint { subject, which, gaps: self.gaps.clone() });
         };
-        // A repeated command must not set aside all that was written since the first one.
+        // The user may be running the same rollback a second time, which would set aside all that was written since
+        // the first. Naming a revision shows intent, unless the stack has just been rolled back to it.
         let may_be_repeated = revision.is_none_or(|number| self.has_just_rolled_back_to(number));
         if may_be_repeated && self.was_restored_after(point) {
             let id = short_id(&point.id).to_owned();
@@ -121,16 +124,16 @@ impl Timeline {
     /// The point for a user who names no revision. Fails if it is unclear which deployment was the last release.
     fn point_before_last_release(&self) -> Result<Option<&SavedState>, ChoiceError> {
         if let Some(last) = self.last_release() {
-            // Other failed releases lie between the last good revision and this one. The first of them may have
-            // done the damage.
+            // Several releases in a row have failed since the `good` revision. The first of them may have done the
+            // damage, so go back before all of them.
             if let Some(good) = last.data_undo_revision
                 && good + 1 < last.revision
                 && let Some(point) = self.point_of(good)
             {
                 return Ok(Some(point));
             }
-            // It only ran files from a host folder again, which may or may not have changed. Either guess
-            // could be wrong: one keeps the damage, the other sets good writes aside.
+            // The last deployment only ran files from a host folder again, so nobody knows whether it was a release.
+            // Either guess could be wrong: one keeps the damage, the other sets good writes aside.
             if last.state == DeploymentState::Completed
                 && self.repeats.get(&last.revision) == Some(&Repeat::FromHostFolder)
             {
@@ -173,8 +176,8 @@ impl Timeline {
         ))
     }
 
-    /// The point before the release after `revision`, if that release was written while an earlier point was
-    /// pending. `revision` then has no point of its own.
+    /// The restore point for a `revision` that has none of its own. The next release was deployed while the point
+    /// before `revision` was still pending, so both releases share that point, which has an earlier revision's data.
     fn shared_point(&self, revision: u64) -> Option<&SavedState> {
         let next = self.deployments.iter().find(|it| it.revision == revision.saturating_add(1))?;
         let shared = self.points().filter(|point| {
@@ -193,7 +196,8 @@ impl Timeline {
             return false;
         }
         let Some(own) = self.deployment_of(point) else {
-            // `docker stack deploy` records no deployments.
+            // No known deployment has this point's data. That is fine only for a stack made by `docker stack deploy`,
+            // which records neither deployments nor revisions.
             return self.deployments.is_empty() && point.revision.is_none();
         };
         let mut later = self.deployments.iter().filter(|deployment| {
@@ -214,7 +218,8 @@ impl Timeline {
         })
     }
 
-    /// Warns that the point is also before the last repeat, whose run of a migration may be the mistake.
+    /// Warns if a later deployment only ran the same files again. The user may want to undo just that run of the
+    /// migration, while the point also undoes the release before it.
     pub(super) fn repeat_after(&self, point: &SavedState) -> Option<String> {
         // The point was taken for the revision after the one whose data it has.
         let taken_for = self.deployment_of(point)?.revision + 1;
@@ -228,8 +233,8 @@ impl Timeline {
         ))
     }
 
-    /// Warns of an earlier point that may be the one before the mistake. Each change of a single service
-    /// gets its own, also `swarm service rollback`.
+    /// Warns if the same stack revision has an earlier restore point, which may be the one before the mistake.
+    /// Changing a single service, even with `swarm service rollback`, takes a point without a new stack revision.
     pub(super) fn point_before(&self, point: &SavedState) -> Option<String> {
         let of_same_revision = self.states.iter().filter(|state| {
             state.kind == point.kind && state.revision == point.revision && state.id != point.id

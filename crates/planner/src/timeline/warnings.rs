@@ -30,13 +30,13 @@ fn time_gap(choice: &Choice) -> Option<String> {
 /// Warns if the state is from another revision than the choice as a whole.
 fn other_revision(choice: &Choice, state: &SavedState) -> Option<String> {
     let own = state.revision?;
-    let running = choice.revision()?;
-    if own == running {
+    let chosen = choice.revision()?;
+    if own == chosen {
         return None;
     }
     Some(format!(
         "the snapshot of volume {} is from revision {}, and may not match those from revision {}",
-        state.volume, own.number, running.number
+        state.volume, own.number, chosen.number
     ))
 }
 
@@ -105,7 +105,7 @@ impl Timeline {
     fn mate_apart(&self, choice: &Choice, state: &SavedState) -> Option<String> {
         let name = &state.volume;
         let mates = &self.volumes.get(name)?.mates;
-        // Each pair is named once.
+        // Only the volume whose name sorts first warns, so that each pair is named once.
         let mut later = choice.states.iter().filter(|it| it.volume > *name);
         let mate = later.find(|it| mates.contains(&it.volume) && it.moment() != state.moment())?;
         Some(format!(

@@ -58,7 +58,7 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
     if let Some(node) = nodes.find(|node| view.is_down(*node)) {
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
-    // A restore or a failover must also work while the current copy is lost.
+    // Only these kinds fail without the current copy. A restore or a failover must also work while it is lost.
     let needs_source = operation.kind.is_transfer()
         || matches!(
             operation.kind,
@@ -89,18 +89,21 @@ fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
     let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
     let timeout = stop_timeout(view, &tasks);
     let deadline = operation.stopping_since.unwrap_or(now).after(timeout);
-    // A last pass needs the node anyway, so it waits for each task's confirmation instead of its lease.
+    // A task on a node that doesn't answer counts as stopped once its lease has expired. A move or a conversion
+    // needs that node for its last pass anyway, so it treats all tasks as reachable and waits for their reports.
     let (unreachable, reachable): (Vec<&Task>, Vec<&Task>) =
         tasks.iter().partition(|task| !has_last_pass && is_unreachable(view, task));
     let safe_at = match all_fenced_at(builder, running, &unreachable) {
         Ok(at) => at,
         Err(fault) => return Step::Decide(running.fail(fault, now)),
     };
+    // A stack's restore first stops the stack's services, including those without volumes.
     if let Some(step) = stack_stop::step(view, running, now) {
         return step;
     }
     if let Err(over) = check_disruption(view, &stop(running, &tasks).changes, now) {
-        // The budget gets half of `STOP_TIMEOUT` to recover. The remaining time is for the stop itself.
+        // Stopping now would exceed a disruption budget, as when another replica is down. The budget gets half
+        // of `STOP_TIMEOUT` to recover, and the remaining time is for the stop itself.
         let needed_for_stop = timeout - STOP_TIMEOUT / 2;
         if deadline.since(now) > needed_for_stop {
             return Step::Wait(Some(now.after(RETRY)));
@@ -131,7 +134,7 @@ fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
         let until = if awaits_lease { safe_at.min(deadline) } else { deadline };
         return Step::Wait(Some(until));
     }
-    // Only an orphaned task may still write.
+    // All known tasks have stopped, but one that the managers have given up may write until its lease expires.
     if awaits_lease {
         return Step::Wait(Some(safe_at));
     }
@@ -184,8 +187,8 @@ fn switch(
     let view = builder.view;
     let now = builder.now;
     let mut switch = running.switch(view, now);
-    // An old node that is down must still be so at the commit. If it returns, it renews its leases, and has all
-    // writes.
+    // The switch is valid only while the old node stays down. If that node returns before the commit, it renews
+    // its tasks' leases and its copy has all writes, so the decision must fail.
     for (volume, _) in &running.volumes {
         if let Some(old_node) = volume.node
             && view.is_down(old_node)

@@ -25,7 +25,8 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         return Step::Wait(None);
     }
     let Ok(allowed) = assess(view, volume, now) else {
-        // The obstacle may end without an event of the volume, as when the standby node has room again.
+        // No failover is allowed now. Poll, because the obstacle may end without any change to the volume, as when
+        // the standby node has room again.
         return Step::Wait(Some(now.after(RETRY)));
     };
     // The group has an operation, which may be this failover.
@@ -90,6 +91,7 @@ fn awaits_tasks(view: &Snapshot, volume: &Volume, node: NodeId, now: ClusterTime
     if volume.node != Some(node) || !has_just_switched(volume, now) {
         return false;
     }
+    // Jobs aren't waited for. Any other service needs a task on the node for each slot that mounts the group.
     let lacks_tasks = |&(service, count): &(&Service, u64)| {
         service.job.is_none() && count > placed_tasks(view, service, node)
     };
@@ -117,11 +119,13 @@ pub(super) fn record_loss(activity: &mut VolumeActivity, generation: u64, lost: 
             old_copy.lost_writes = Some(lost);
         }
     }
-    // A round that the loss of the node has ended must not delay the new standby copy.
+    // The last round may have failed because the node was lost. Its retry delay must not hold up the new standby
+    // copy.
     activity.outcomes.retain(|it| it.kind != Standby);
 }
 
-/// Records in each volume with automatic failover that the quorum has returned at `now`.
+/// Delays automatic failovers after an outage of the managers: records in each volume with automatic failover
+/// that the quorum has returned at `now`.
 #[must_use]
 pub fn delay_failovers(view: &Snapshot, now: ClusterTime) -> VolumeDecision {
     let mut decision = VolumeDecision::default();

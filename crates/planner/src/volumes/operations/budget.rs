@@ -1,4 +1,6 @@
 //! Operations on the volumes of members wait for the [disruption budget](crate::plan::disruption), or are refused.
+//!
+//! Members are the replicas of a service that has a volume for each slot, such as a database cluster.
 
 use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, ObjectId, Reason, Task, TaskState, Volume};
@@ -19,6 +21,7 @@ pub(super) fn admit(
     now: ClusterTime,
 ) -> Result<(), OperationRefusal> {
     let over = match check_disruption(view, &decision.changes, now) {
+        // A move or a restore stops the tasks only later, so check that stop too.
         Ok(_) if request.kind.switches_copy() => blocked_stop(view, volumes, now),
         Ok(expect) => {
             decision.expect.extend(expect);
@@ -34,8 +37,8 @@ pub(super) fn admit(
     Ok(())
 }
 
-/// The budget that will keep the volumes' tasks from stopping, unless it may recover by itself. They stop only
-/// after the first copy, and the leader asks again then. Checking now avoids a wasted copy.
+/// The budget that stopping the volumes' tasks would exceed; `None` if there is none, or it may recover by itself.
+/// The tasks stop only after the first copy, and the leader checks again then. Checking now avoids a wasted copy.
 fn blocked_stop(view: &Snapshot, volumes: &[&Volume], now: ClusterTime) -> Option<OverBudget> {
     let mut tasks = tasks_of(view, volumes.iter().copied());
     tasks.retain(|task| !is_unreachable(view, task));
@@ -43,8 +46,9 @@ fn blocked_stop(view: &Snapshot, volumes: &[&Volume], now: ClusterTime) -> Optio
     check_disruption(view, &orders, now).err().filter(|it| it.outlook == Outlook::Lasting)
 }
 
-/// Whether a scheduled operation may start. Frequent standby rounds of one member must not starve other work. So
-/// a freeze gives way to a prepared update, to a move, and to the volume of a member that `is_due_longer`.
+/// Whether a scheduled operation may start: it fits the disruption budget, and no other member has a better claim.
+/// Frequent standby rounds of one member must not starve other work. So the operation waits for another member's
+/// prepared update, for its move, and for its volume if that `is_due_longer`.
 pub(super) fn has_turn(
     view: &Snapshot,
     decision: &VolumeDecision,
@@ -66,7 +70,7 @@ pub(super) fn has_turn(
             _ => false,
         }
     };
-    // The check names the tasks and volumes of the members that share the budget.
+    // A successful check returns the tasks and volumes of all members that share the budget.
     let Ok(rivals) = check_disruption(view, &decision.changes, now) else { return false };
     !rivals.iter().any(|rival| comes_first(rival.object))
 }

@@ -27,7 +27,8 @@ pub(super) fn delayed_until(
 ) -> Option<ClusterTime> {
     let to_convert = group.to_convert(view);
     let tasks = tasks_of(view, to_convert.iter().copied());
-    // An earlier attempt has failed or given way.
+    // Wait out the retry delay if an earlier attempt has failed or given way. `None` means no delay, and is less
+    // than any time, so each `max` below keeps the latest bound.
     let mut until = to_convert.iter().filter_map(|volume| retry::conversion_at(volume)).max();
     // The stop must not interrupt a program that is still initializing its files.
     if !tasks.is_empty() {
@@ -76,8 +77,9 @@ fn is_migrating(view: &Snapshot, service: &Service) -> bool {
     service.is_awaited && view.tasks_of_service(&service.id).any(|task| task.may_have_process())
 }
 
-/// Forgets that an admin has removed a volume's label while its group still has another one. Whoever removes
-/// the last label decides, and that may be a deployer or a rollback.
+/// Clears a volume's `leaves_pool` while its group still has a standby or history label; `None` if there is
+/// nothing to clear. Only an admin may take a group out of the pool. If the flag stayed, a deployer or a rollback
+/// that removes the last label would start that conversion.
 pub(super) fn stay_in_pool(group: &VolumeGroup<'_>) -> Option<VolumeDecision> {
     let leaving = group.volumes.iter().find(|it| it.activity.leaves_pool)?;
     if !group.needs_pool() {
@@ -99,7 +101,7 @@ pub(super) fn withdraw(
         return None;
     }
     let group = VolumeGroup::of(view, running.first);
-    // The labels no longer ask for any storage, or for the one that the volume has.
+    // The labels have changed: they now ask for no particular storage, or for the one that the volume already has.
     let is_needless = group
         .wanted_storage(view)
         .is_none_or(|wanted| Some(wanted) == storage(view, running.first));

@@ -56,7 +56,7 @@ pub(super) fn follow_source(
     now: ClusterTime,
 ) -> Option<VolumeDecision> {
     let Operation { id, kind, failover_began_as, node, force, .. } = *running.operation;
-    // It is not a user's failover, or has already changed its kind once.
+    // Only a user's failover records its first kind. If the current kind differs, it has already changed once.
     if failover_began_as != Some(kind) {
         return None;
     }

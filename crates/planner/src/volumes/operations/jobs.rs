@@ -16,7 +16,7 @@ use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::locate;
 use crate::volumes::standby::is_reported;
 
-/// The jobs of a node, without their repositories.
+/// The jobs of a node. Their backup repositories are left empty for the caller to fill in.
 #[must_use]
 pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
     let mut ids = BTreeSet::new();
@@ -61,6 +61,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let peer_node = peer.and_then(|id| view.node(&id));
     // The sender connects to the receiver.
     let peer_addr = if is_receiver { None } else { peer_node.and_then(|node| node.peer_addr()) };
+    // The peer may authenticate with its node key or its manager key. The latter is empty if it has none.
     let peer_keys =
         peer_node.into_iter().flat_map(|peer| [&peer.key_fingerprint, &peer.manager_key]);
     Some(VolumeJob {
@@ -102,10 +103,10 @@ fn for_node(volume: &Volume) -> Volume {
     volume
 }
 
-/// As [`for_node`], with the job's own operation but without its progress.
+/// The volume as a node gets it in a job: with only that job's operation, and without its progress.
 fn for_job(view: &Snapshot, volume: &Volume, operation: &Operation) -> Volume {
     let mut volume = for_node(volume);
-    // A round must not count as idle if the copy that it would confirm is gone.
+    // If the standby copy is gone, hide its record. The node could otherwise find no changes and send nothing.
     volume.activity.standby.take_if(|standby| !is_reported(view, standby));
     let progress = OperationProgress::default();
     volume.activity = volume.activity.with(Operation { progress, ..operation.clone() });
@@ -116,6 +117,7 @@ fn for_job(view: &Snapshot, volume: &Volume, operation: &Operation) -> Volume {
 fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
     let mut images = BTreeMap::new();
     for (service, tasks) in VolumeGroup::of(view, volume).services {
+        // None of the service's slots mounts these volumes, as when it is scaled to 0.
         if tasks == 0 {
             continue;
         }
@@ -159,7 +161,7 @@ pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
 
 /// Whether a move has left a copy on `node` that still has the volume's name.
 fn has_left_named_copy(view: &Snapshot, volume: &Volume, node: NodeId) -> bool {
-    // After a conversion, the adoption of the new copy renames the old one.
+    // The volume is on this node, as after a conversion. Adopting the new copy then renames the old one.
     if volume.node == Some(node) {
         return false;
     }

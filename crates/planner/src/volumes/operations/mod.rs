@@ -89,7 +89,7 @@ pub(crate) fn plan(
     let now = builder.now;
     let mut to_plan = ids.clone();
     to_plan.extend(affected_by(view, ids));
-    // The objects on which the decisions so far are based.
+    // The objects that earlier decisions in this plan expect to be unchanged.
     let mut claimed = BTreeSet::new();
     let mut wakes = Vec::new();
     for volume in to_plan.iter().filter_map(|id| view.volume(id)) {
@@ -111,6 +111,7 @@ pub(crate) fn plan(
                 claimed.extend(expect.iter().map(|expected| expected.object));
                 let is_in_plan =
                     builder.decide(Reason::VolumeOperation, about, expect, changes).is_some();
+                // The plan is full, or a disruption budget holds the decision back. Try again in the next plan.
                 if !is_in_plan {
                     wakes.push((volume.id, now));
                 }

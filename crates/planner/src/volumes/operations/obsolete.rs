@@ -21,7 +21,8 @@ const MAX_UNFINISHED: usize = 8;
 /// The copies that the node must remove now.
 #[must_use]
 pub fn obsolete_copies(view: &Snapshot, node: NodeId) -> Vec<ObsoleteCopy> {
-    // After a cluster restore, the records may be older than the copies.
+    // After a cluster restore, the records may be older than the copies. So nothing is removed in a drill, or
+    // until all nodes have reported.
     if view.is_drill() || view.unreported_nodes().next().is_some() {
         return Vec::new();
     }
@@ -34,6 +35,7 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     let mark = copy.mark?;
     let volume = view.volume(&mark.volume)?;
     let record = volume.superseded_copy(node, &copy.name, copy.mark)?;
+    // The next standby round may send only the changes since this copy.
     if record.awaits_round {
         return None;
     }
@@ -49,6 +51,7 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     if view.tasks_mounting(&copy.name).any(|task| task.node == Some(node)) {
         return None;
     }
+    // A copy that a restore has replaced becomes a snapshot. If that can't be described, the copy stays.
     let keep_as = if record.joins_history { Some(replaced(volume, copy)?) } else { None };
     Some(ObsoleteCopy {
         name: copy.name.clone(),
@@ -61,9 +64,11 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
 /// The snapshot that an old copy becomes. It keeps its id, so the command that undoes the restore stays valid.
 fn replaced(volume: &Volume, copy: &ReportedVolume) -> Option<HistorySnapshot> {
     let old = volume.old_copy(&copy.name, copy.mark)?;
+    // Only a former standby copy has no id.
+    let id = volume.old_copy_id(old)?;
     let taken_at = volume.meta.wall_time(old.left_at);
     Some(HistorySnapshot {
-        id: volume.old_copy_id(old)?,
+        id,
         volume: volume.id,
         name: volume.name().to_owned(),
         stack: volume.stack.clone(),
@@ -75,7 +80,8 @@ fn replaced(volume: &Volume, copy: &ReportedVolume) -> Option<HistorySnapshot> {
     })
 }
 
-/// The record of a copy that never was current, such as a standby copy. Only its name identifies it.
+/// The record of a copy that never was current, such as a standby copy. Its generation is 0, so only its
+/// name identifies it.
 fn by_name(node: NodeId, name: String) -> SupersededCopy {
     SupersededCopy { name, ..by_generation(node, 0) }
 }
@@ -107,8 +113,8 @@ fn add(activity: &mut VolumeActivity, record: SupersededCopy) {
     records.drain(..excess);
 }
 
-/// Records the copy that an operation may have made before it failed or was given up, if it is cheap to make
-/// again.
+/// Lets the node remove the copy that a failed or abandoned operation may have left. This applies only to copies
+/// that are cheap to make again: those of a standby round, a conversion, or a restore from the node's history.
 pub(super) fn leave_unfinished(activity: &mut VolumeActivity, operation: &Operation) {
     let is_local_restore =
         operation.kind == OperationKind::Restore && operation.backup_source().is_none();
@@ -141,7 +147,8 @@ pub(super) fn leave_earlier_sources(view: &Snapshot, node: NodeId, activity: &mu
     }
 }
 
-/// Gives up the current copy for the standby copy. Only its node knows whether it has later writes.
+/// For a failover: records the current copy as superseded by the standby copy. Its node removes it only if nothing
+/// was written to it since the standby copy's snapshot.
 pub(super) fn leave_current(activity: &mut VolumeActivity, volume: &Volume) {
     let Some(standby) = activity.standby.take() else { return };
     let Some(node) = volume.node else { return };
@@ -153,7 +160,8 @@ pub(super) fn leave_current(activity: &mut VolumeActivity, volume: &Volume) {
     add(activity, SupersededCopy { snapshot: standby.snapshot, awaits_round: true, ..copy });
 }
 
-/// Gives up the current copy for a restored one. Its data stays in the history, and is newer than the standby's.
+/// For a restore: records that the current copy becomes a snapshot in the history. The standby copy is given up
+/// too, because that snapshot has newer data.
 pub(super) fn leave_to_history(activity: &mut VolumeActivity, volume: &Volume) {
     leave_standby(activity);
     activity.orphaned_writer = None;
@@ -163,9 +171,11 @@ pub(super) fn leave_to_history(activity: &mut VolumeActivity, volume: &Volume) {
     }
 }
 
-/// After a complete round: releases the copies that have waited for it, and forgets those that are gone.
+/// After a complete standby round: allows the removal of the superseded copies that were kept for it, and drops
+/// the records of those that are gone.
 pub(super) fn release(view: &Snapshot, volume: &Volume, activity: &mut VolumeActivity) {
     activity.superseded.retain_mut(|record| {
+        // The node has been removed from the cluster.
         let Some(node) = view.node(&record.node) else { return false };
         record.awaits_round = false;
         let is_reported = node.volumes.iter().any(|copy| {

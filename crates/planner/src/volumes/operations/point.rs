@@ -66,11 +66,13 @@ impl<'v> Point<'v> {
             let mut operation = request.operation(volume, node, now);
             operation.group = group;
             operation.data_revision = stack_revision(view, &volume.stack);
+            // Several nodes first wait for each other, so that they all freeze at the same time.
             if nodes.len() > 1 {
                 operation.nodes = nodes.iter().copied().collect();
                 operation.phase = OperationPhase::Preparing;
             } else if request.kind == OperationKind::Snapshot {
-                // The end of this phase tells the node that the release was still waiting.
+                // A single node needs no barrier. But when the leader ends this phase, the node knows that the
+                // release was still held back while it took the snapshots.
                 operation.phase = OperationPhase::Freezing;
             }
             operations.push((volume, operation));

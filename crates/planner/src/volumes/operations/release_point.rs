@@ -42,6 +42,7 @@ fn handled(volume: &Volume) -> u64 {
 
 /// The oldest release that waits for a restore point of the volume.
 fn pending(view: &Snapshot, volume: &Volume) -> Option<Release> {
+    // Only volumes with history get restore points, and a drill (a rehearsed cluster restore) takes none.
     if volume.history().is_none() || view.is_drill() {
         return None;
     }
@@ -67,7 +68,8 @@ fn releases_of(service: &Service) -> impl Iterator<Item = Release> {
 /// Whether a revision of the service gets a restore point. A rollback doesn't: it belongs to the release that it
 /// undoes, whose restore point must stay the last one.
 pub(crate) fn is_release(service: &Service, revision: &Revision) -> bool {
-    // What the managers write also belongs to an earlier release.
+    // A revision that the managers write also belongs to an earlier release. An attached service is only the job
+    // of `swarm run --like` or `swarm debug`.
     let is_by_managers = revision.author.is_empty();
     if is_by_managers || service.is_attached() {
         return false;
@@ -90,7 +92,8 @@ fn at_risk<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item =
     })
 }
 
-/// Holds back a service that has changed with or since a release, until the restore point has ended.
+/// Why the service's new tasks must wait: it has changed with or since a release whose restore point is still
+/// pending or running. `None` if they needn't wait.
 pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let changed_in = service.current_revision()?.index;
     let volume = at_risk(view, service).find(|volume| holds_back(view, volume, changed_in))?;
@@ -105,18 +108,20 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
 fn holds_back(view: &Snapshot, volume: &Volume, changed_in: u64) -> bool {
     let activity = &volume.activity;
     let is_running = activity.snapshot.as_ref().is_some_and(|operation| operation.is_scheduled);
-    // The restore point for this change is being taken.
+    // A release's restore point is being taken, and this change came with or after that release.
     if is_running && activity.release_point.as_ref().is_some_and(|point| point.first <= changed_in)
     {
         return true;
     }
-    // It has yet to start.
+    // No restore point has covered this change yet, and one is about to start.
     changed_in > handled(volume) && pending(view, volume).is_some()
 }
 
 /// Warns in a plan of each volume that cannot get a restore point yet. `after` is the state just after the release.
 pub(crate) fn plan_warnings(after: &Snapshot) -> Vec<String> {
     let volumes = after.volumes().filter(|volume| {
+        // This release is the last applied log entry. Snapshots need the node's pool, so a group that has yet
+        // to be converted gets none.
         let is_due_for_this_release =
             pending(after, volume).is_some_and(|release| release.index == after.applied());
         is_due_for_this_release && !VolumeGroup::of(after, volume).unconverted(after).is_empty()
@@ -130,7 +135,7 @@ pub(crate) fn plan_warnings(after: &Snapshot) -> Vec<String> {
     Notices::from_iter(notices).lines()
 }
 
-/// Whether [`plan_warnings`] has already said this.
+/// Whether the release's plan has already shown this warning: [`plan_warnings`] covers volumes outside the pool.
 fn is_in_plan(warning: &OperationWarning) -> bool {
     let OperationWarning::NoRestorePoint { cause, .. } = warning else { return false };
     matches!(**cause, OperationFault::Copy(CopyFault::NotPooled { .. }))
@@ -142,11 +147,12 @@ pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
     for volume in at_risk(view, service) {
         let Some(point) = &volume.activity.release_point else { continue };
         let Some(warning) = &point.warning else { continue };
+        // The volume remembers only its last restore point, which may have been for another service's release.
         let covered = point.first..=point.last;
         let is_for_service =
             service.revisions.iter().any(|revision| covered.contains(&revision.index));
         if is_for_service && !is_in_plan(warning) {
-            // Viewers get this text, and redaction doesn't search strings.
+            // Users with the viewer role see this text, and it can't be redacted later, so command output is left out.
             texts.push(warning.to_fault().without_output().with_advice());
         }
     }
@@ -192,7 +198,8 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
             Some(ReleasePoint { first: oldest.index, last: view.applied(), warning });
     }
     for (other, operation) in point.operations(view, &request, now) {
-        // The groups may have brought along volumes that the first loop has skipped.
+        // A group can include volumes that the first loop has skipped, and one of them may still be taking an
+        // earlier restore point.
         if other.activity.snapshot.is_some() {
             return Step::Wait(Some(now.after(RETRY)));
         }

@@ -88,6 +88,7 @@ fn done(
             results.push((other, result));
             continue;
         }
+        // Another node is still working on this phase.
         let Some(reported) = other.operation.reported.as_ref() else {
             return Ok(await_others(running, part, result));
         };
@@ -116,7 +117,8 @@ fn record_all(
     clock: ClockReading,
 ) -> VolumeDecision {
     let mut decision = VolumeDecision::default();
-    // The nodes have saved one instant, and the stored results have aged since their reports.
+    // All nodes have saved the same instant, and each result says how long ago that was. A stored result's age is
+    // out of date, so the largest one is used for all.
     let age = results.iter().map(|(_, result)| result.age).max().unwrap_or_default();
     for (part, result) in results {
         let aged = PhaseResult { age, ..PhaseResult::clone(result) };
@@ -141,6 +143,7 @@ fn check_result(
         Backup | Standby if result.snapshots.len() != part.volumes.len() => {
             Err(OperationFault::NotAllSaved)
         }
+        // Nothing has changed since the last round, so there is no new copy to look for.
         Standby if is_idle_round(view, part, result) => Ok(()),
         Restore | RestoreAs | Standby | Failover => part.missing_copy(view).map_or(Ok(()), Err),
         _ => Ok(()),
@@ -177,7 +180,8 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFau
     check_target(view, &group, running.operation.node)
 }
 
-/// True if a round has made no copy, because the standby copies already show its snapshots.
+/// True if a standby round has made no copy because nothing has changed: each volume's standby copy is still on
+/// the round's node, and already has the snapshot that the round reports.
 fn is_idle_round(view: &Snapshot, running: &Running<'_>, result: &PhaseResult) -> bool {
     let has_new_copies = running.missing_copy(view).is_none();
     if has_new_copies {
@@ -216,11 +220,13 @@ fn record(
                     is_partial: volume.policy().path.is_some(),
                 });
                 warn_if_alone(volume, &mut activity);
+                // Remember the retention under which this backup was saved, so that rolling back a label
+                // doesn't expire it early.
                 let labeled = group_retention(running, operation.group);
                 activity.min_retention = Some(activity.retention(labeled));
             }
             OperationKind::Expire => {
-                // The result names the last backup if that was removed.
+                // The user may have removed the last backup. The result then lists it, and its record is dropped.
                 activity.last_backup.take_if(|backup| result.snapshots.contains(&backup.snapshot));
             }
             OperationKind::Standby => {
@@ -265,7 +271,7 @@ fn record_round(
         let time = if is_idle { Duration::ZERO } else { now.since(copy.round_started_at) };
         record_round_time(activity, time);
     } else {
-        // A node's first copy says nothing about the later rounds.
+        // The first round to a node sends everything, so its duration says nothing about the later ones.
         activity.round_times.clear();
     }
     if is_idle && let Some(earlier) = activity.standby.take() {
@@ -278,7 +284,8 @@ fn record_round(
     activity.forget_failures();
 }
 
-/// Adds a warning to the new outcome if this backup has replaced a failed one of the whole stack.
+/// Warns if this is the scheduled retry of one group after the whole stack's backup failed. `volume` still has
+/// the previous outcome, and the last outcome in `activity` is the new one.
 fn warn_if_alone(volume: &Volume, activity: &mut VolumeActivity) {
     let previous = volume.activity.outcome(OperationKind::Backup).and_then(|it| it.fault.as_ref());
     if let Some(OperationFault::StackBackupFailed { cause }) = previous
@@ -313,7 +320,8 @@ fn restored_volume(
         images: Vec::new(),
         node: Some(operation.node),
         removed_hostname: String::new(),
-        // As after `adopt`, a user has chosen this copy, so it waits for no node's report.
+        // Generations start at 1. A higher one says that a user has chosen this copy, as after `adopt`, so the
+        // volume waits for no other node's report.
         generation: 2,
         copy: CurrentCopy::Adopted(operation.copy.clone()),
         activity: VolumeActivity::default(),

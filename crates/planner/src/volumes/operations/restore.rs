@@ -77,6 +77,7 @@ pub(crate) fn start_restore(
     let volumes = Vec::from_iter(targets.iter().map(|(volume, _)| volume));
     let mut changed = end_other_operations(view, &volumes, &common, now)?;
     for (volume, mut operation) in planned {
+        // `nodes` stays empty if one node restores all volumes.
         if nodes.len() > 1 {
             operation.nodes = nodes.iter().copied().collect();
         }
@@ -123,12 +124,13 @@ pub(super) fn part_in(
     }
     let newest_backup = || RestoreSource::backup(&request.volume, "");
     let mut source = request.source.clone().unwrap_or_else(newest_backup);
-    // Only `source` names the state of a restore, and it must be one of the requested volume.
+    // The source must be a state of the requested volume. `request.snapshot` is only for removing backups, so a
+    // restore that sets it is refused too.
     if source.volume != request.volume || !request.snapshot.is_empty() {
         return Err(OperationRefusal::ForeignSource { volume: request.volume.to_owned() });
     }
     source.taken_at = source.taken_at.or_else(|| recorded_time(view, &source));
-    // Each member of the group gets its own state of that moment.
+    // `volume` may be another member of the requested volume's group. It gets its own state of the same moment.
     volume.name().clone_into(&mut source.volume);
     check_source(volume, &source, request.id)?;
     let old_copy = old_copy(view, &source, node);
@@ -162,7 +164,8 @@ fn check_source(
     if !is_valid {
         return Err(OperationRefusal::InvalidSnapshot { volume: name.to_owned() });
     }
-    // The client chooses the id, and it will name the replaced state.
+    // The client chooses the operation's id, which also becomes the id of the replaced copy. A repeated request
+    // would give two old copies the same id.
     if volume.activity.old_copies.iter().any(|it| volume.old_copy_id(it) == Some(id)) {
         return Err(OperationRefusal::RepeatedRestore { volume: name.to_owned(), id });
     }
@@ -220,7 +223,8 @@ fn mismatch_warning(
     if stack.is_empty() {
         return None;
     }
-    // `swarm restore` brings back all lost volumes, one by one.
+    // After a cluster restore, `swarm restore` brings back all lost volumes with one request each. The others will
+    // follow, so a warning would be wrong.
     let is_cluster_restored = view.cluster().is_some_and(|cluster| cluster.restored.is_some());
     if is_cluster_restored && !request.with_group && !is_readable(view, first) {
         return None;
@@ -263,6 +267,7 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
             continue;
         }
         let group = VolumeGroup::of(&after, volume);
+        // Volumes that a task mounts together must end up on the same node.
         if let Some(other) =
             group.volumes.iter().find(|member| node_afterwards(member) != Some(node))
         {
@@ -280,8 +285,9 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
     Ok(())
 }
 
-/// The period of the history that a replaced copy joins now; `None` if it stays an old copy. The copy
-/// on a lost node stays, because that node may return after the period, with writes that nobody has seen.
+/// How long the history would keep the current copy's data if a restore replaced it now. `None` if it would
+/// instead stay as an old copy: without history, outside the pool, or on a lost node. Such a node may return
+/// after the history has expired, with writes that nobody has seen.
 pub(crate) fn kept_for(view: &Snapshot, volume: &Volume) -> Option<Duration> {
     let period = period(view, volume)?;
     (is_pooled(view, volume) && is_readable(view, volume)).then_some(period)

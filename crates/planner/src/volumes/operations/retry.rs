@@ -37,7 +37,7 @@ pub(super) fn record_failure(
         OperationKind::Standby => round_delay(volume, operation, fault),
         _ => return,
     };
-    // The next rounds avoid that node. It goes to the end of the list, where the latest failure is.
+    // The receiving node was at fault, so the next rounds avoid it. The list has the latest failure last.
     if let Some(round) = operation
         && is_fault_of_target(volume, round, fault)
     {
@@ -122,6 +122,7 @@ fn is_fault_of_target(volume: &Volume, round: &Operation, fault: &OperationFault
         fault,
         OperationFault::Copy(PeerFailed { .. } | PeerTimedOut { .. } | PeerUnreachable { .. })
     );
+    // A complete round resets the delay to zero.
     let is_first_failure = volume.activity.retry_delay.is_zero();
     let gets_second_attempt = is_first_failure && renews_standby(volume, round);
     is_of_peer && !gets_second_attempt
@@ -137,7 +138,8 @@ pub(super) fn conversion_at(volume: &Volume) -> Option<ClusterTime> {
 pub(super) fn round_at(view: &Snapshot, volume: &Volume) -> Option<ClusterTime> {
     let failed_at = failed_at(volume, OperationKind::Standby)?;
     let delay = volume.activity.retry_delay;
-    // A node that joins or returns may be what the round lacked, and a release waits for a round.
+    // Retry early if something has happened since the failure. A node that has joined or returned may be the target
+    // that the round lacked, and after a migration the release waits for a round. `None` is less than any time.
     let arrivals = view.nodes().flat_map(|it| [it.status.activated_at, it.status.returned_at]);
     let has_news = arrivals.chain([last_migration(view, volume)]).any(|at| at > Some(failed_at));
     if !has_news {

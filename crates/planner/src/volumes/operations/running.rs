@@ -90,7 +90,8 @@ impl<'v> Running<'v> {
         Some(Self { operation, volumes, first })
     }
 
-    /// The volumes in a node's job. Both ends of a transfer have all of them.
+    /// The operation with only the volumes in that node's job; `None` if there are none. An operation that lists no
+    /// `nodes` is a single job with all volumes, which both ends of a transfer get.
     pub(super) fn part(&self, node: NodeId) -> Option<Self> {
         let mut volumes = self.volumes.clone();
         volumes.retain(|(_, operation)| {
@@ -117,7 +118,7 @@ impl<'v> Running<'v> {
         if self.operation.kind.is_transfer() { self.first.node } else { Some(self.operation.node) }
     }
 
-    /// Begins the phase `Stopping`, or the one after it. The pause counts from the first of them.
+    /// Begins the phase `Stopping` or `Finishing`. The services' downtime counts from the start of `Stopping`.
     pub(super) fn enter(&self, phase: OperationPhase, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
@@ -134,13 +135,15 @@ impl<'v> Running<'v> {
         let mut decision = VolumeDecision::default();
         let is_scheduled_backup =
             self.operation.kind == OperationKind::Backup && self.operation.is_scheduled;
+        // Groups are numbered from 0.
         let has_several_groups = self.volumes.iter().any(|(_, operation)| operation.group > 0);
         // After a scheduled backup of several groups has failed, each group gets another attempt alone.
         let retries_alone =
             is_scheduled_backup && has_several_groups && fault != OperationFault::Cancelled;
         let slow_group = self.slow_group(&fault);
         for (volume, operation) in &self.volumes {
-            // The group that was too slow gets none, because that would only freeze it in vain again.
+            // `StackBackupFailed` makes the timer retry at once. A group that exceeded its pause limit keeps the plain
+            // fault, because a retry would only freeze it in vain again.
             let was_too_slow = slow_group == Some(operation.group);
             let fault = if retries_alone && !was_too_slow {
                 OperationFault::StackBackupFailed { cause: Box::new(fault.clone()) }
@@ -208,11 +211,13 @@ impl<'v> Running<'v> {
                 auto_failover::record_loss(&mut activity, volume.generation, lost);
             }
             decision.set(volume, activity.clone());
-            // Adopting forgets the standby copy and the sources of moves, so those that stay valid are set again.
+            // `AdoptVolume` clears the records of the volume's other copies, so those that stay valid are written
+            // again after it.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
             if let Some(mut kept) = continued(view, volume, operation, activity, now) {
-                // A record with a snapshot removes a failover's old copy unless it has later writes. In a group,
-                // all stay: the later writes in one old copy, such as a log, are useless without the others.
+                // After a failover, a record with a snapshot lets the old node remove its copy if nothing was written
+                // since. A group drops these records and keeps all old copies: the later writes in one of them, such
+                // as a log, are useless without the others.
                 if self.volumes.len() > 1 {
                     kept.superseded.retain(|record| record.snapshot.is_empty());
                 }
@@ -238,8 +243,9 @@ impl<'v> Running<'v> {
     }
 }
 
-/// The activity after a switch to a copy of the same data, or after a restore that the history can undo.
-/// `None` if the other copies may now be the only trace of the earlier data.
+/// The volume's activity after a switch, with the records that let nodes remove its other copies later. That is
+/// safe if the new copy has the same data, or if the history can undo the restore. Otherwise returns `None`: the
+/// other copies may be the only trace of the earlier data, and stay until a user removes them.
 fn continued(
     view: &Snapshot,
     volume: &Volume,
@@ -249,7 +255,7 @@ fn continued(
 ) -> Option<VolumeActivity> {
     let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { return None };
     if operation.kind == OperationKind::Restore {
-        // A replaced copy that doesn't join the history stays an old copy, and must not become obsolete.
+        // Return `None` unless the history keeps the replaced copy's data as a snapshot.
         restore::kept_for(view, volume)?;
         obsolete::leave_to_history(&mut activity, volume);
         activity.forget_failures();
@@ -263,16 +269,18 @@ fn continued(
     if operation.kind.has_last_pass() {
         let arrives_at_standby =
             activity.standby.as_ref().is_some_and(|standby| standby.node == operation.node);
-        // A standby copy on a third node stays valid, but would keep that node's pool after the last label.
+        // The standby copy is given up if the volume moves to its node. One on a third node stays valid, unless the
+        // volume leaves the pool: it would then keep that node's pool in use for nothing.
         if arrives_at_standby || leaves_pool {
             obsolete::leave_standby(&mut activity);
         }
-        activity.moved_from.push(MovedCopy { node: volume.node?, copy, moved_at: now });
+        let old_node = volume.node?;
+        activity.moved_from.push(MovedCopy { node: old_node, copy, moved_at: now });
         let excess = activity.moved_from.len().saturating_sub(MAX_MOVED);
         activity.moved_from.drain(..excess);
     } else if operation.kind == OperationKind::Failover {
-        // A recorded source expires. That of a move after the last round has writes that the standby copy lacks,
-        // so its record is dropped.
+        // The copies in `moved_from` are deleted after a while. One from a move after the last round has writes
+        // that the standby copy lacks, so its record is dropped and the copy stays.
         let last_round = activity.standby.as_ref().map(|standby| standby.round_started_at);
         activity.moved_from.retain(|source| last_round.is_some_and(|at| source.moved_at <= at));
         obsolete::leave_current(&mut activity, volume);
@@ -281,7 +289,8 @@ fn continued(
         // An import brings unrelated data.
         return None;
     }
-    // The next round may need one of these copies as its parent. Outside the pool, no round follows.
+    // The next standby round may send only the changes since one of these copies, so they stay until then.
+    // Outside the pool, no round follows.
     for record in &mut activity.superseded {
         record.awaits_round = !leaves_pool;
     }
@@ -312,6 +321,7 @@ pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivi
             point.warning = restore_point_warning(volume, outcome);
         }
     }
+    // Only the last outcome of each kind is kept.
     activity.outcomes.retain(|it| it.kind != outcome.kind);
     activity.outcomes.push(outcome.clone());
     record_damage(volume, outcome, &mut activity);

@@ -24,9 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// tasks have ended, and for any other operation.
 pub(super) fn step(view: &Snapshot, running: &Running<'_>, now: ClusterTime) -> Option<Step> {
     let operation = running.operation;
-    let services = Vec::from_iter(view.services_in(&operation.stack_restore()?.name));
+    let stack = operation.stack_restore()?;
+    let services = Vec::from_iter(view.services_in(&stack.name));
     let to_stop = Vec::from_iter(services.iter().copied().filter(|service| !service.is_stopped()));
-    // The restore may still fail, and must not leave a migration half done.
+    // Let a running migration finish first: the restore may still fail, and would leave it half done.
     if !operation.force
         && let Some(migration) = running_migration(view, &to_stop)
     {

@@ -98,6 +98,7 @@ impl OperationRequest {
             // These make no copy. An import or a cleanup names one that exists.
             Backup | Check | Cleanup | Expire | Import => self.copy.clone(),
             OperationKind::Snapshot => String::new(),
+            // A failover switches to the existing standby copy.
             Failover => match &volume.activity.standby {
                 Some(standby) => standby.name.clone(),
                 None => String::new(),
@@ -151,11 +152,12 @@ pub fn start_operation(
     if texts.iter().any(is_invalid) {
         return Err(OperationRefusal::InvalidName);
     }
-    // A backup outlives the fork's record, so nothing would keep it from later users of the name.
+    // A fork gets no backups. They would outlive the fork, and a later stack of the same name could restore them.
     let stack = view.volume_by_name(&request.volume).map_or(&request.stack, |it| &it.stack);
     if request.kind == OperationKind::Backup && view.fork_of(stack).is_some() {
         return Err(OperationRefusal::BackupOfFork { stack: stack.to_owned() });
     }
+    // A request without a volume is for the whole stack, and so is every restore point.
     if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
         return whole_stack::start(view, request, now);
     }
@@ -175,6 +177,7 @@ fn start_on_existing_volume(
     // While the current copies can be read, a failover runs as a move.
     let (move_request, move_note) = as_move(view, volume, request)?.unzip();
     let runs_as = move_request.as_ref().unwrap_or(request);
+    // A failover remembers how it began, so that it can change its kind once if the source fails or returns.
     let failover_began_as = (request.kind == OperationKind::Failover).then_some(runs_as.kind);
     let Checked { volumes, node, mut warnings } = check(view, volume, runs_as, now)?;
     warnings.extend(move_note);
@@ -256,7 +259,8 @@ fn end_replaced(
 /// Whether the request may replace a running operation that excludes it.
 fn gives_way(view: &Snapshot, running: &Running<'_>, request: &OperationRequest) -> bool {
     let Operation { kind, is_scheduled, phase, .. } = *running.operation;
-    // The leader starts its own operations again, but a conversion would stop the services a second time.
+    // A scheduled operation gives way, because the leader starts it again later. The exception is a conversion
+    // that has begun to stop the services: repeating it would stop them a second time.
     let has_stopped_services = kind == OperationKind::Convert && phase != OperationPhase::Copying;
     if is_scheduled && !has_stopped_services {
         return true;
@@ -313,6 +317,7 @@ pub(crate) fn empty_volume(view: &Snapshot, id: VolumeId, name: &str, stack: &st
         }
     }
     let mut labels = declared.clone();
+    // The scope is a field of the volume, so its label stays only in `declared`.
     labels.remove(SCOPE_LABEL);
     let annotations = Annotations::of(Kind::Volume, name.to_owned(), labels);
     Volume { declared, ..blank_volume(id, annotations, stack) }
@@ -361,11 +366,12 @@ pub(super) fn check<'v>(
     if matches!(kind, Restore | Import | Failover) {
         warnings.extend(check_old_writers(view, &volumes, request)?);
     }
-    // The services must follow the data to another node. A restore checks that itself.
+    // The data ends up on another node, so warn if the services can't run there. For a restore,
+    // `restore::review` checks this.
     if matches!(kind, Import | Failover) && volume.node != Some(node) {
         warnings.extend(check_target(view, &group, node).err().map(|fault| fault.with_advice()));
     }
-    // The user may expect the whole group to get other data.
+    // The user may expect the whole group to be replaced, so name the members that keep their data.
     if kind == Import || (kind == Restore && request.with_group) {
         for other in left_out {
             warnings.push(format!(
@@ -428,6 +434,7 @@ fn choose_node(
     };
     match request.kind {
         Move | Standby => target(view, volume, group, request),
+        // A backup hook can't run while its service is stopped.
         Backup => match group.volumes.iter().find_map(|it| backup_hook::stop_fault(view, it)) {
             Some(fault) => Err(fault),
             None => Ok(source(view, group)?.id),
@@ -471,7 +478,8 @@ pub(super) fn check_free_name(
     if !is_volume_name(name) {
         return Err(OperationFault::InvalidName { volume: name.to_owned() });
     }
-    // A volume that returns from its history may have left old copies with its name on other nodes. They stay.
+    // A removed volume is being restored from its history on one node. Other nodes may still have old copies under
+    // its name. These carry the cluster's mark, and don't count as holders of the name.
     let own_history =
         source.filter(|source| source.kind == SourceKind::Local && source.volume == name);
     let history_node = own_history.and_then(|source| source.node);
@@ -487,13 +495,14 @@ pub(super) fn check_free_name(
     Ok(())
 }
 
-/// The node that has the current copies of the whole group.
+/// The node that has the current copies of the whole group. Fails unless they are all on one ready node.
 fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, OperationFault> {
     let mut nodes = Vec::new();
     for volume in &group.volumes {
         let node = locate(view, volume, |_| true)?;
         match (node, &volume.copy) {
             (Some(node), CurrentCopy::Recorded { .. }) => nodes.push(node.id),
+            // The volume has just switched to a new copy, which its node has yet to report.
             (_, CurrentCopy::Adopted(_)) => {
                 return Err(OperationFault::Switching { volume: volume.name().to_owned() });
             }
@@ -510,7 +519,7 @@ fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, O
     })
 }
 
-/// As [`source`], for a group that must be in the node's pool.
+/// The node that has the group's current copies. Fails if one is outside the pool, where it can't be snapshotted.
 fn pooled_source(view: &Snapshot, group: &VolumeGroup<'_>) -> Result<NodeId, OperationFault> {
     match group.unconverted(view).first() {
         Some(plain) => Err(CopyFault::NotPooled { volume: plain.name().to_owned() }.into()),
@@ -545,7 +554,7 @@ fn target(
             return Ok(node);
         }
     }
-    // No node fits. If a host folder or a device ties a service to its node, the fault says so.
+    // No node fits. If a host folder or a device ties a service to its node, return that more specific fault.
     for node in view.nodes().filter(|node| node.takes_tasks() && can_receive(node)) {
         check_move(view, &group.services, node.id)?;
     }
@@ -560,6 +569,7 @@ fn check_old_writers(
     request: &OperationRequest,
 ) -> Result<Option<String>, OperationFault> {
     for volume in volumes {
+        // The managers have given up a task whose node never confirmed its end.
         let Some(writer) = orphaned_writer(view, volume) else { continue };
         if request.force {
             let service = &writer.service;
@@ -576,7 +586,7 @@ fn check_old_writers(
         if request.force {
             return Ok(Some(format!("task {} may still write to the old copy", task.name())));
         }
-        // With a lease, the operation would wait until that has expired.
+        // A task with a lease is no obstacle: the operation later waits until the lease has expired.
         if task.enforced_lease().is_none() {
             return Err(needs_force(view, task));
         }

@@ -49,14 +49,15 @@ const BUSY_RETRY: Duration = Duration::from_secs(5);
 
 /// Starts an operation that is due, unless a running one excludes it.
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
+    // A drill only rehearses a cluster restore, so it runs nothing on a schedule.
     if builder.view.is_drill() {
         return Step::Wait(None);
     }
     start_due(builder, volume).or_else(|| follow_label(builder, volume))
 }
 
-/// Follows a change of the group's standby or history labels: converts a group that is not where they want it,
-/// and drops the records that no longer apply.
+/// Follows a change of the group's standby or history labels. Both need the node's pool, so this converts the
+/// group into the pool or out of it. It also drops the records that no longer apply.
 fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let awaits_round = volume.activity.superseded.iter().any(|copy| copy.awaits_round);
@@ -66,7 +67,8 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     }
     let group = VolumeGroup::of(view, volume);
     builder.examined += group.examined;
-    // Without a standby label, no round will release the copies that wait for one. They become stale copies.
+    // Some old copies are kept until the next standby round, but the standby label is gone, so none will come.
+    // Without their records they become stale copies, which a user removes.
     if awaits_round && group.standby_interval().is_none() {
         let mut activity = volume.activity.clone();
         activity.superseded.retain(|copy| !copy.awaits_round);
@@ -123,6 +125,7 @@ fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 
 /// Whether the group has any use for an operation of that kind now.
 fn is_needed(view: &Snapshot, group: &VolumeGroup<'_>, kind: OperationKind) -> bool {
+    // The copy that a move has left takes space even if no service uses the volume.
     if kind == OperationKind::Cleanup {
         return true;
     }
@@ -131,7 +134,8 @@ fn is_needed(view: &Snapshot, group: &VolumeGroup<'_>, kind: OperationKind) -> b
         return false;
     }
     match kind {
-        // A task's health marks its volumes, so the backup needs no timer while it is suspended.
+        // A backup is suspended while its hook's service is stopped or starting again. This needs no timer: a
+        // change in the task's health makes the planner look at the volume.
         OperationKind::Backup => {
             !group.volumes.iter().any(|member| backup_hook::is_suspended(view, member))
         }
@@ -198,6 +202,7 @@ fn start(
             decision.set(volume, ended(volume, &failed));
         }
     }
+    // Replicas share a disruption budget, so the volume that has waited longest for its copy goes first.
     let is_due_longer = |other: &Volume| {
         let Some(other_due_at) = copy_due_at(builder, other) else { return false };
         copy_due_at(builder, volume).is_some_and(|own_due_at| other_due_at < own_due_at)
@@ -229,8 +234,8 @@ fn operations<'v>(
         .collect()
 }
 
-/// When the volume's next backup or standby round is due, to decide which of two volumes goes first. `None` if
-/// it is busy or can't be read. A backup that is already due gets the earliest possible time.
+/// A time by which to order two volumes that want to be copied: the earliest possible one if a backup is due, or
+/// else that of the next standby round. `None` without either, and if the volume is busy or can't be read.
 fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime> {
     let view = builder.view;
     if volume.operation().is_some() || !is_readable(view, volume) {
@@ -241,7 +246,7 @@ fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime
         if !may_start(view, kind) {
             continue;
         }
-        // The time of a late backup is always `now`, so standby rounds would overtake it forever.
+        // A late backup's due time is always `now`, so overdue standby rounds would overtake it forever.
         if kind == OperationKind::Backup && at <= builder.now {
             times.push(ClusterTime::default());
         }
@@ -267,8 +272,9 @@ fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
     volume.operations().any(|it| it.kind.excludes(kind))
 }
 
-/// Whether the cluster allows scheduled operations of that kind. Standby rounds and cleanups destroy copies, so
-/// after a cluster restore they wait until all nodes have reported.
+/// Whether the cluster allows scheduled operations of that kind. Those that write to the backup repository need
+/// the right to do so. The others may destroy copies, so after a cluster restore they wait until all nodes have
+/// reported.
 fn may_start(view: &Snapshot, kind: OperationKind) -> bool {
     if kind.writes_repository() {
         repository_refusal(view).is_none()
@@ -302,7 +308,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
 }
 
-/// When the next backup is due: by the schedule, or as the retry of a failed one.
+/// When the next backup is due: by the schedule, or as the retry of a failed one. `None` without a schedule.
 fn next_backup_at(
     builder: &PlanBuilder<'_>,
     volume: &Volume,
@@ -319,7 +325,8 @@ fn next_backup_at(
     }
     let failed_at = failed.ended_at.wall(builder.clock_ahead);
     let next_scheduled = builder.cluster_time(schedule.next(failed_at)?);
-    // An earlier attempt would only freeze the tasks again, and at a time that the user hasn't chosen.
+    // The backup needed a longer pause than allowed. A retry would only freeze the tasks in vain again, and at a
+    // time that the user hasn't chosen.
     if failed.fault.as_ref().is_some_and(exceeds_pause_limit) {
         return Some(next_scheduled);
     }
@@ -337,7 +344,7 @@ fn check_due_at(volume: &Volume) -> Option<ClusterTime> {
     })
 }
 
-/// When the oldest copy that a move has left behind is removed.
+/// When the oldest copy that a move has left behind is removed; `None` without such a copy.
 fn cleanup_due_at(volume: &Volume) -> Option<ClusterTime> {
     let sources = &volume.activity.moved_from;
     let retention = if sources.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
@@ -365,6 +372,8 @@ fn round_due_at(
     let at_once = ClusterTime::default();
     let due = retry::round_at(view, volume).or_else(|| regular_round_at(builder, volume, interval));
     let not_before = first_round_delayed_until(view, volume, builder.now);
+    // `None` means no reason to wait, and is less than any time. So the later time wins, and without any the
+    // round is due at once.
     Some(due.max(not_before).unwrap_or(at_once))
 }
 
@@ -376,7 +385,8 @@ fn regular_round_at(
 ) -> Option<ClusterTime> {
     let view = builder.view;
     let standby = volume.activity.standby.as_ref()?;
-    // An automatic failover needs a copy on a node that is up. Others give the node their interval to return.
+    // The standby node is down, and an automatic failover needs a copy on a node that is up. Without automatic
+    // failover, that node has the rest of the interval to return.
     if volume.policy().auto_failover.is_some() && builder.is_down(standby.node) {
         return None;
     }
@@ -402,6 +412,7 @@ fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
         .tasks_mounting(volume.name())
         .filter(|task| task.wanted() && task.job_iteration.is_none());
     service_tasks.any(|task| {
+        // The task is still starting, or the backup failed before it had been up for `START_PERIOD`.
         let start_ends_at = task.status.applied_at.after(START_PERIOD);
         task.status.state == TaskState::Starting || failed.ended_at < start_ends_at
     })
@@ -478,6 +489,7 @@ impl VolumeStatus {
                 faults.push(ProtectionFault::BackupWarned { volume: name(), cause });
             }
         }
+        // A backup isn't overdue while its hook's service is stopped, or while it is catching up afterwards.
         if self.is_backup_suspended || is_catching_up(volume, clock.now) {
             return faults;
         }
@@ -497,7 +509,7 @@ impl VolumeStatus {
                 return vec![failed];
             }
         }
-        // Such a volume gets no rounds, so none can be late.
+        // An unused volume gets no rounds, nor does one without a second node, so none can be late.
         if !self.is_used() || self.missing_second_node.is_some() {
             return Vec::new();
         }
@@ -518,15 +530,16 @@ impl VolumeStatus {
     }
 }
 
-/// The failure of the volume's last operation of that kind; `None` after a success.
+/// The failure of the volume's last operation of that kind; `None` if it succeeded, or none has run.
 pub(crate) fn last_failure(
     volume: &Volume,
     kind: OperationKind,
     now: ClusterTime,
 ) -> Option<ProtectionFault> {
     let outcome = volume.activity.outcome(kind)?;
+    let fault = outcome.fault.clone()?;
     Some(ProtectionFault::Failed {
-        cause: Box::new(outcome.fault.clone()?),
+        cause: Box::new(fault),
         volume: volume.name().to_owned(),
         operation: kind.as_str().to_owned(),
         age: now.since(outcome.ended_at),

@@ -28,7 +28,7 @@ pub(super) fn start(
     now: ClusterTime,
 ) -> Result<VolumeDecision, OperationRefusal> {
     let stack = request.stack.as_str();
-    // Of the requests with a volume, only that for a restore point comes here.
+    // The caller sends a request with a volume here only if it asks for a restore point, which needs a stack.
     if !request.volume.is_empty() {
         return Err(OperationRefusal::PointOfVolume);
     }
@@ -112,7 +112,8 @@ fn nothing_to_save(
     no_history(view, stack)
 }
 
-/// The refusal of a restore point. A label wouldn't help a volume outside the stack.
+/// The refusal of a restore point for a stack without history. It names the mounted volumes that the stack doesn't
+/// own, because adding the history label to those wouldn't help.
 fn no_history(view: &Snapshot, stack: &str) -> OperationRefusal {
     let foreign = volumes_of(view, stack).into_iter().filter(|volume| volume.stack != stack);
     let foreign = foreign.map(|volume| volume.name().to_owned()).collect();
@@ -134,6 +135,7 @@ fn volumes_of<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Volume> {
 
 /// Why a request for the stack leaves the volume out; `None` if it doesn't.
 fn omission(view: &Snapshot, stack: &str, volume: &Volume) -> Option<&'static str> {
+    // A stack without any services still gets its volumes saved, although nothing mounts them.
     let is_deployed = view.services_in(stack).next().is_some();
     if volume.stack != stack {
         Some("it doesn't belong to this stack")
@@ -159,6 +161,7 @@ pub(super) fn scheduled<'v>(
 ) -> Point<'v> {
     let mut point = Point::default();
     point.add(group);
+    // The group has no stack, or must be saved alone.
     if volume.stack.is_empty() || !may_join(view, volume) {
         return point;
     }
@@ -184,7 +187,7 @@ fn may_join(view: &Snapshot, volume: &Volume) -> bool {
     if group.services.is_empty() {
         return false;
     }
-    // Members are saved one after another, within their disruption budget.
+    // Replicas with a volume each (members) are saved one after another, within their disruption budget.
     if group.services.iter().any(|(service, _)| service.spec.has_members()) {
         return false;
     }
