@@ -46,6 +46,7 @@ fn left_at(created: ClusterTime, tasks: &[Arc<Task>]) -> Option<ClusterTime> {
             Some(newest.status.applied_at.max(newest.meta.created_at).after(RETENTION))
         }
         Some(newest) if newest.status.state >= TaskState::Assigned => None,
+        // The job has no task yet, or its task still waits for a node.
         _ => Some(created.after(PENDING_TIMEOUT)),
     }
 }

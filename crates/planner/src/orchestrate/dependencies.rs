@@ -36,9 +36,9 @@ pub(crate) fn unmet_dependency(view: &Snapshot, service: &Service) -> Option<Unm
 fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let dependencies = service.spec.depends_on.iter();
     let mut unmet = dependencies.filter(|dependency| !is_met(view, service, dependency)).peekable();
-    // If all are met, the tasks need no look.
+    // If all are met, skip reading the service's tasks.
     unmet.peek()?;
-    // Only the newest task counts, because an earlier release may have had the same spec.
+    // Only the task that was created last counts, because an earlier release may have had the same spec.
     let started = view.tasks_of_service(&service.id).filter(|task| has_passed_dependencies(task));
     let newest = started.max_by_key(|task| task.meta.spec_version);
     let has_started_before = newest.is_some();
@@ -71,7 +71,7 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     None
 }
 
-/// A task is past its dependencies once a node has it, even before its process starts.
+/// Whether the task was let through to a node, so that its dependencies were met or waived at the time.
 fn has_passed_dependencies(task: &Task) -> bool {
     let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
     task.may_run() || task.has_run() || has_ended || task.status.container.is_some()
@@ -83,6 +83,7 @@ pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependen
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| !view.is_lost(task));
     match dependency.condition {
         // A short task can end before a manager sees it in state RUNNING.
+        // It counts until it is marked for removal.
         DependencyCondition::Started => tasks.any(|task| match task.status.state {
             TaskState::Complete | TaskState::Failed => task.desired < TaskState::Remove,
             _ => task.wanted() && task.status.has_process(),
@@ -95,7 +96,7 @@ pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependen
             })
         }
         DependencyCondition::Completed => {
-            // After a rollback, a completed task is one of the earlier spec.
+            // The migration was rolled back, so a completed task has done the earlier release's work.
             let is_rolled_back = service.update_state().is_some_and(UpdateState::is_rollback);
             !is_rolled_back && has_completed(view, service)
         }
@@ -106,13 +107,15 @@ pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependen
 /// present run. For a global service, nodes that are down are ignored.
 fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
+    // A job's tasks are compared by run. Other services have no `iteration`, and are compared by spec.
     let is_current = |task: &Task| {
         task.job_iteration == iteration && (iteration.is_some() || task.is_up_to_date(service))
     };
     let mut is_done_by_slot = BTreeMap::new();
     for task in view.tasks_of_service(&service.id) {
         if !is_current(task) {
-            // The tasks before this one belong to an earlier release, which may have had the same spec.
+            // A slot's tasks come oldest first. Those before this one belong to an earlier release, so their
+            // success doesn't count even if they had the current spec.
             is_done_by_slot.remove(&task.slot_key());
             continue;
         }
@@ -127,7 +130,7 @@ fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let needed = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { .. } => service.completions(),
-        // A service that has no task yet has not completed.
+        // Each node that has tried must have completed, and at least one must have tried.
         ServiceMode::Global | ServiceMode::GlobalJob => (is_done_by_slot.len() as u64).max(1),
     };
     completed >= needed

@@ -17,7 +17,8 @@ use super::dependencies::is_met;
 use super::stopping::stop;
 use crate::plan::builder::{PlanBuilder, decided_service};
 
-/// Stops the tasks of dependents that ran before the switch. `tasks` are those of `service`.
+/// Stops the dependents' tasks that have been running since before the last failover or restore (the switch)
+/// of a volume of `service`. `tasks` are those of `service`.
 pub(super) fn restart(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) {
     let view = builder.view;
     let Some(switched_at) = last_switch(view, tasks) else { return };
@@ -51,6 +52,7 @@ fn last_switch(view: &Snapshot, tasks: &[Arc<Task>]) -> Option<ClusterTime> {
     let running = tasks.iter().filter(|task| task.wanted() && task.status.has_process());
     let mut last = None;
     for mount in running.flat_map(|task| &task.volumes) {
+        // A volume with the scope `per-node` has no single copy that could be switched.
         let Some(copy) = &mount.copy else { continue };
         let Some(volume) = view.volume(&copy.volume) else { continue };
         for kind in [Failover, Restore] {

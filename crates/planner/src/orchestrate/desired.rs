@@ -63,12 +63,16 @@ impl<'a> DesiredService<'a> {
             } else {
                 task.template.difference(service)
             });
+            // A task that is not restarted after success, such as a migration, need not run again just
+            // because a secret was rotated. `differs_from` makes that exception.
             let may_end = task.spec().restart.condition != RestartCondition::Any;
             if may_end && task.template.is_rotated_in(&service.spec) {
                 rotated.insert(task.spec_version());
             }
         }
+        // An awaited service is a migration: another service waits for its completion.
         let runs_to_end = !rotated.is_empty() && service.is_awaited;
+        // New tasks get the current spec, unless a job must finish its run with the previous one.
         let present = (service.meta.spec_version, &service.spec);
         let (version, spec) = spec_of_run(view, service, tasks).unwrap_or(present);
         let constraints = Constraints::read(&sidecars::constraints(view, spec));
@@ -86,7 +90,7 @@ impl<'a> DesiredService<'a> {
         self.differs_from(builder.view, task)
     }
 
-    /// As [`Self::is_dirty`], without a plan.
+    /// Whether the task is dirty, so that one with the current spec must replace it.
     fn differs_from(&self, view: &Snapshot, task: &Task) -> bool {
         // A rotated secret neither repeats finished work nor interrupts a migration.
         let is_running_migration = self.runs_to_end && task.may_run();
@@ -101,6 +105,7 @@ impl<'a> DesiredService<'a> {
                 let node_still_suits = node.is_some_and(|node| self.constraints.met_by(node));
                 !node_still_suits
             }
+            // `None`: the task was not among those compared, so it counts as dirty.
             Some(SpecDiff::More) | None => true,
         }
     }
@@ -148,6 +153,7 @@ impl<'a> DesiredService<'a> {
     /// True if an ended task is replaced by one with the same old spec, because the update is
     /// paused or waits for another service.
     pub(super) fn keeps_spec(&self, builder: &PlanBuilder<'_>, task: &Task) -> bool {
+        // A task in state NEW has no addresses and no process yet, so its spec is not worth keeping.
         let has_begun = task.status.state > TaskState::New;
         if !self.update_waits(builder) || !has_begun {
             return false;
@@ -160,6 +166,7 @@ impl<'a> DesiredService<'a> {
         if refusal(builder.view, self.service, task).is_some() {
             return false;
         }
+        // The old spec may mount storage that the service has since handed over to another one.
         allows_old_spec(builder.view, self.service, task)
     }
 
@@ -199,15 +206,19 @@ impl<'a> DesiredService<'a> {
     }
 }
 
-/// The previous spec of a job, with its version, if the present run began with it and continues with it.
+/// A job that was updated in the middle of a run finishes that run with its previous spec. Returns that spec
+/// and its version, or `None` if new tasks get the current spec.
 fn spec_of_run<'s>(
     view: &Snapshot,
     service: &'s Service,
     tasks: &[Arc<Task>],
 ) -> Option<(u64, &'s ServiceSpec)> {
+    // A run that has an outcome is over.
     let job = service.job.filter(|job| job.outcome().is_none())?;
     let previous = service.rollback_target()?;
     let of_run = || tasks.iter().filter(|task| task.job_iteration == Some(job.iteration));
+    // `RunAgain` marks a task that was stopped to get the current spec. It may have ended without ever having
+    // a node.
     let found_node = |task: &Task| {
         task.status.state >= TaskState::Assigned && task.desired_reason != Some(Reason::RunAgain)
     };

@@ -28,6 +28,7 @@ pub(crate) fn node(builder: &mut PlanBuilder<'_>, id: NodeId) -> Vec<ServiceId> 
     tasks.sort_by_key(|task| (task.meta.spec_version, task.id));
     let mut free_cpus = node.description.nano_cpus;
     let mut free_memory = node.description.memory_bytes;
+    // A task that reserves nothing always fits.
     let fits = |reserved: i64, free: i64| reserved <= 0 || reserved <= free;
     let mut services = Vec::new();
     for task in tasks {

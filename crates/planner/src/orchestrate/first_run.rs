@@ -33,6 +33,7 @@ pub(crate) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[
     let kind = if service.kind == ServiceKind::Undecided {
         tasks.iter().find_map(|task| shown_by(task, service, now))
     } else {
+        // The first run has decided the kind, but later ones may contradict it.
         correction(service, tasks, now)
     };
     let Some(kind) = kind else { return };
@@ -60,7 +61,7 @@ fn is_declared(service: &Service) -> bool {
 fn shown_by(task: &Task, service: &Service, now: ClusterTime) -> Option<ServiceKind> {
     let spec = &service.spec;
     let is_repeated = spec.restarts_after_success();
-    // A periodic service may work for as long as it pauses.
+    // A periodic service may run for as long as its restart delay, so a shorter run doesn't make it a server.
     let pause = if is_repeated { spec.task.restart.delay } else { Duration::ZERO };
     let run_time = task.run_time(now);
     if run_time >= MAX_ONE_SHOT_RUN.max(pause) {
@@ -77,12 +78,13 @@ fn shown_by(task: &Task, service: &Service, now: ClusterTime) -> Option<ServiceK
     is_up.then_some(ServiceKind::Server)
 }
 
-/// The other kind, if the `tasks` contradict the first run. One case needs a long run and the other one
-/// excludes it, so the kind cannot alternate.
+/// The kind to record instead, if the `tasks` show that the first run was misleading. Only a long run turns a
+/// one-shot into a server, and a long run prevents the reverse, so the kind cannot alternate.
 fn correction(service: &Service, tasks: &[Arc<Task>], now: ClusterTime) -> Option<ServiceKind> {
     let is_long_run = |task: &Task| task.run_time(now) >= MAX_ONE_SHOT_RUN;
     match service.kind {
-        // A worker whose first version only printed its usage must still be rolled back.
+        // A worker whose first version only printed its usage was taken for a one-shot. It must become a
+        // server, so that a failed update of it is rolled back.
         ServiceKind::OneShot => {
             let update_replaces_long_run = tasks.iter().any(|task| {
                 is_long_run(task)
@@ -91,7 +93,8 @@ fn correction(service: &Service, tasks: &[Arc<Task>], now: ClusterTime) -> Optio
             });
             update_replaces_long_run.then_some(ServiceKind::Server)
         }
-        // An init container that was replaced halfway completes when a rollback runs it again.
+        // A slow init container was taken for a server, because an update replaced it halfway. A rollback has
+        // run it again, and this time it has completed.
         ServiceKind::Server if has_completed_in_rollback(service, tasks) => {
             let had_long_run = tasks.iter().any(|task| is_long_run(task));
             if had_long_run { None } else { Some(ServiceKind::OneShot) }
@@ -106,6 +109,7 @@ fn has_completed_in_rollback(service: &Service, tasks: &[Arc<Task>]) -> bool {
     if revision.kind != RevisionKind::Rollback || service.spec.restarts_after_success() {
         return false;
     }
+    // A rollback restores an old spec, so tasks from before the rollback can be up to date too.
     tasks.iter().any(|task| {
         task.status.state == TaskState::Complete
             && task.is_up_to_date(service)

@@ -29,6 +29,7 @@ pub(super) fn service(
     let view = builder.view;
     let NodeSlots { mut stay, fill, paused, mut unfit, drained, removed } =
         NodeSlots::of(builder, desired, only, tasks);
+    // A task is displaced if an update of the service, and not a change of the node, has excluded its node.
     let is_displaced =
         |slot: &Slot<'_>| slot.wanted().any(|task| no_node::is_displaced(view, desired, task));
     if desired.is_paused() {
@@ -39,9 +40,11 @@ pub(super) fn service(
         return no_node::fail(builder, desired);
     }
     let slots = Slots { stay: &stay, fill: &fill, apart: &paused, exchange: true };
+    // The update's state has changed, so the tasks are planned in the next round.
     if serve(builder, desired, slots) == Served::Advanced {
         return;
     }
+    // These nodes get no new task, but their ended and surplus tasks are still dealt with.
     for slot in &paused {
         let occupants = Occupants::of(builder, desired, slot);
         reconcile_slot::reconcile(builder, desired, slot, &occupants, Turn::Never);
@@ -105,8 +108,9 @@ impl<'t> NodeSlots<'t> {
     }
 }
 
-/// Removes from `unfit` the slots whose tasks keep serving: one for each of the `suitable` slots that the
-/// update has added, and that has no stable task yet. An update that only excludes nodes spares no task.
+/// Keeps old tasks serving while an update moves the service to other nodes. `unfit` are the slots about to
+/// be cleared. For each `suitable` slot that the update has added, and that has no stable task yet, one
+/// serving slot is taken out of `unfit`. An update that only excludes nodes spares no task.
 fn spare_displaced<'s, 't: 's>(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -130,6 +134,7 @@ fn spare_displaced<'s, 't: 's>(
     };
     let mut to_spare = 0_usize;
     for slot in suitable {
+        // The node has no task from before the update, so the update has added it.
         let is_added = !slot.wanted().any(predates_update);
         if is_added && !slot.wanted().any(|task| desired.is_good(task)) {
             to_spare += 1;

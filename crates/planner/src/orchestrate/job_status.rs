@@ -69,6 +69,7 @@ fn follow_schedule(
     }
     let wall = builder.wall();
     let has_run = job.started_at().is_some();
+    // Nothing is in the way of the next run. A run that has timed out is being stopped, so it counts as over.
     let is_over = !has_run || run.is_idle || job.outcome() == Some(RunOutcome::TimedOut);
     let starts_run = scheduled_runs::decide(&schedule, job, is_over, wall);
     if starts_run {
@@ -115,6 +116,7 @@ fn outcome(
         // The run has a result, and another node has begun its part since.
         Some(_) => run.running_since?,
     };
+    // The run is still going on, so only its timeout, if it has one, can end it now.
     let deadline = started.after(service.spec.job_timeout()?);
     if deadline > builder.now {
         builder.wake(service.id, deadline);
@@ -126,7 +128,9 @@ fn outcome(
 /// Whether a later `outcome` of a run replaces the `recorded` one.
 fn corrects(recorded: RunOutcome, outcome: RunOutcome) -> bool {
     match recorded {
+        // A global job has failed, or was cut off, on a node that joined after the others had succeeded.
         RunOutcome::Succeeded => matches!(outcome, RunOutcome::Failed | RunOutcome::Interrupted),
+        // The node has returned, and its task was tried again.
         RunOutcome::Interrupted => matches!(outcome, RunOutcome::Succeeded | RunOutcome::Failed),
         _ => false,
     }

@@ -28,6 +28,7 @@ pub(super) fn replicated(
     total: u64,
     tasks: &[Arc<Task>],
 ) {
+    // These slots have a task of the current run.
     let mut tried = Vec::new();
     // These slots have only history, such as tasks of earlier runs.
     let mut untried = BTreeMap::new();
@@ -58,10 +59,12 @@ pub(super) fn replicated(
     serve(builder, desired, Slots { stay: &tried, fill: &fill, apart: &[], exchange: true });
 }
 
-/// `at_once`, or less if the run has begun with the previous spec. Admission has checked the writers of each
-/// spec only for its own number of tasks.
+/// Number of tasks that the run may have in parallel: `at_once`, or the previous spec's limit if the run
+/// continues with that spec and its limit is lower. That spec's volumes were checked for concurrent writers
+/// only up to its own limit.
 fn concurrency_of_run(desired: &DesiredService<'_>, at_once: u64) -> u64 {
     let Some(previous) = desired.service.rollback_target() else { return at_once };
+    // New tasks get the current spec.
     if previous.spec_version != desired.template.spec_version {
         return at_once;
     }
@@ -86,7 +89,8 @@ pub(super) fn global(
     let GlobalSlots { stay, fill, excluded, removed, has_running_task, has_cut_off_task } =
         GlobalSlots::sort(builder, desired, slots);
     let mut run = run(desired, &stay, !has_running_task && fill.is_empty());
-    // No other node can do the work of one whose task was cut off.
+    // A drain or an outage has cut a task off, and no other node can do that node's work. A real failure on
+    // another node takes priority.
     let is_interrupted = has_cut_off_task || stays_interrupted(desired, &stay);
     if is_interrupted && run.is_idle && run.outcome != Some(RunOutcome::Failed) {
         run.outcome = Some(RunOutcome::Interrupted);
@@ -135,6 +139,7 @@ impl<'t> GlobalSlots<'t> {
             let standing = desired.standing(builder.view.node(&node).map(|node| &**node));
             let cut_off_task = cut_off(desired, &slot);
             sorted.has_running_task |= runs(builder, desired, &slot);
+            // A node that no longer suits the job owes it no work.
             sorted.has_cut_off_task |= cut_off_task.is_some() && standing != Eligibility::Unfit;
             let may_retry = |task: &Task| restart::allowed(task, &slot.tasks, builder.now, false);
             match standing {
@@ -143,6 +148,7 @@ impl<'t> GlobalSlots<'t> {
                     sorted.fill.push(slot)
                 }
                 Eligibility::Serves if is_tried(desired, &slot) => sorted.stay.push(slot),
+                // The node has joined after this scheduled run began, so it waits for the next one.
                 Eligibility::Serves if is_too_new(builder, desired, node) => {}
                 Eligibility::Serves => sorted.fill.push(slot),
                 Eligibility::Paused => {}
@@ -161,12 +167,13 @@ fn is_too_new(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, node: Nod
         && builder.view.node(&node).is_some_and(|node| node.meta.created_at > job.last_execution)
 }
 
-/// Whether the run was interrupted, and none of the `slots` has retried a task that was cut off. The tasks of a
-/// removed node are gone, but its work is still not done.
+/// Whether a run that is recorded as interrupted must stay so, although no task shows the interruption any
+/// more. That happens when the node is removed: its tasks are deleted, but its work is still not done.
 fn stays_interrupted(desired: &DesiredService<'_>, slots: &[Slot<'_>]) -> bool {
     if desired.service.job.and_then(|job| job.outcome()) != Some(RunOutcome::Interrupted) {
         return false;
     }
+    // If one of the `slots` has a task that was cut off, its node has returned, and that slot decides.
     let mut tasks = slots.iter().flat_map(|slot| &slot.tasks);
     !tasks.any(|task| task.job_iteration == desired.iteration() && restart::was_cut_off(task))
 }
@@ -178,6 +185,7 @@ fn run(desired: &DesiredService<'_>, slots: &[Slot<'_>], is_idle: bool) -> Run {
         slot.tasks.iter().any(|task| is_of_run(task) && task.status.state == TaskState::Complete)
     };
     let unfinished: Vec<_> = slots.iter().filter(|slot| !is_finished(slot)).collect();
+    // A run has no result while tasks still run or have yet to start, or if no slot has a task of it.
     let outcome = if !is_idle || slots.is_empty() {
         None
     } else if unfinished.is_empty() {
@@ -187,6 +195,7 @@ fn run(desired: &DesiredService<'_>, slots: &[Slot<'_>], is_idle: bool) -> Run {
     } else {
         Some(RunOutcome::Failed)
     };
+    // A retry doesn't restart the timeout, so the slot's earlier attempts count too.
     let running_slots = unfinished.iter().filter(|slot| slot.wanted().any(is_of_run));
     let attempts = running_slots.flat_map(|slot| &slot.tasks).filter(|task| is_of_run(task));
     let running_since = attempts.map(|task| task.meta.created_at).min();
@@ -254,7 +263,8 @@ fn runs(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, slot: &Slot<'_>
     unfinished.any(|task| task.node.is_none_or(|node| !builder.is_down(node)))
 }
 
-/// Stops the tasks of earlier runs, and tasks that never found a node because of a wrong spec.
+/// Stops the tasks of earlier runs, and those that still wait for a node with an outdated spec. The current
+/// spec may have corrected their placement.
 fn stop_earlier(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, tasks: &[Arc<Task>]) {
     for task in tasks.iter().filter(|task| task.wanted() && !task.status.state.is_terminal()) {
         let is_of_earlier_run = task.job_iteration != desired.iteration();

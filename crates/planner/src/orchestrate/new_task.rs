@@ -70,6 +70,7 @@ impl NewTask<'_> {
             is_move: self.moves_to.is_some(),
         })));
         let allocation = match builder.held_back(service.id).cloned() {
+            // The service waits for another one, so the task gets no addresses yet.
             Some(fault) if self.may_wait(builder) => Err(Some(fault)),
             _ => allocate::pending(builder, id, template),
         };
@@ -77,6 +78,7 @@ impl NewTask<'_> {
         // A task that waits for another service or for an address stays in state NEW, and its status says why.
         changes.push(allocation.unwrap_or_else(|fault| Change::ExplainTask(id, fault)));
         let about = ObjectId::Service(service.id);
+        // The plan may not take the group, as when it is full.
         let Some(group) = builder.decide(reason, about, expect, changes) else { return };
         if start_time > now {
             builder.wake(service.id, start_time);
@@ -136,6 +138,8 @@ impl NewTask<'_> {
         since: ClusterTime,
         group: usize,
     ) -> PendingTask {
+        // The node of the slot's current task, which ends when this one replaces it.
+        let leaves = self.slot.wanted().find(|task| task.may_run()).and_then(|task| task.node);
         PendingTask {
             task,
             slot: self.slot.number,
@@ -144,7 +148,7 @@ impl NewTask<'_> {
             node: self.node(),
             primary: None,
             is_held: desired == TaskState::Ready,
-            leaves: self.slot.wanted().find(|task| task.may_run()).and_then(|task| task.node),
+            leaves,
             since,
             fault: None,
             group: TargetGroup::Existing(group),

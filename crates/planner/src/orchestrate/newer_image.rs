@@ -28,6 +28,8 @@ pub(super) fn keep(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Ar
             stop(builder, task, reason, decided_service(service).into());
             return true;
         }
+        // The spec itself has the refused image. If it cannot return to the newer one, the task waits for a
+        // user.
         if let Some(changes) = roll_forward(view, service, volume, record, builder.now) {
             let about = ObjectId::Service(service.id);
             builder.decide(Reason::Update, about, decided_service(service).into(), changes);

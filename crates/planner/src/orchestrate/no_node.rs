@@ -26,10 +26,12 @@ use crate::plan::builder::PlanBuilder;
 /// changes the node afterwards wants the task to leave.
 pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: &Task) -> bool {
     let service = desired.service;
+    // The task has the current spec, so no update has displaced it.
     if task.spec_version() == service.meta.spec_version {
         return false;
     }
     let Some(node) = task.node.and_then(|node| view.node(&node)) else { return false };
+    // Spec versions are positions in the log, so they tell which of the two objects was edited last.
     let service_changed_last = node.meta.spec_version < service.meta.spec_version;
     let is_by_update = service.is_updating() || service.is_paused() || service_changed_last;
     is_by_update && desired.standing(Some(node)) == Eligibility::Unfit && suits(task.spec(), node)
@@ -40,10 +42,11 @@ fn suits(spec: &TaskSpec, node: &Node) -> bool {
         && platform::supports(&spec.placement.platforms, &node.description.platform)
 }
 
-/// True if a node runs a task of the global service with its present spec, or can start one.
+/// True if a node that suits the current spec can start a task of the service, or is paused and has one.
 pub(super) fn has_node(view: &Snapshot, desired: &DesiredService<'_>) -> bool {
     view.nodes().any(|node| match desired.standing(Some(node)) {
         Eligibility::Serves => true,
+        // The node starts no task now, but it is not down, so it counts if it already has one.
         Eligibility::Paused if node.status.state != NodeState::Down => {
             view.tasks_of_service_on_node(&desired.service.id, &node.id).any(|task| task.wanted())
         }
@@ -53,6 +56,7 @@ pub(super) fn has_node(view: &Snapshot, desired: &DesiredService<'_>) -> bool {
 
 /// Fails the update of a global service without a node. An update that has not begun begins first.
 pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) {
+    // The next round comes here again, and fails it.
     if !desired.service.is_updating() {
         update::begin(builder, desired);
         return;
@@ -71,7 +75,8 @@ pub(super) fn holds_job(
     tasks: &[Arc<Task>],
 ) -> bool {
     let view = builder.view;
-    // Such an update was rolled back. Planning the job would stop the tasks of its earlier run.
+    // A user has rolled back an update whose run never began. Planning the job would stop the tasks of its
+    // earlier run.
     if is_withdrawn(desired, tasks) {
         complete_rollback(builder, desired);
         stop_drained(builder, tasks);
@@ -86,6 +91,7 @@ pub(super) fn holds_job(
         }
         return true;
     }
+    // The update has excluded the nodes of existing tasks, or its constraints match no node at all.
     let update_excludes_nodes = tasks.iter().any(|task| is_displaced(view, desired, task))
         || is_mistyped(view, desired, tasks);
     if update_excludes_nodes && !has_node(view, desired) {
@@ -113,6 +119,7 @@ fn is_withdrawn(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
     let (Some(job), Some(update)) = (service.job, service.update_status()) else { return false };
     let is_rolled_back =
         matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted);
+    // The run was requested before the rollback, and not by a later update or by a schedule.
     let run_is_older = update.started_at.is_some_and(|at| job.last_execution < at);
     is_rolled_back && run_is_older && !service.waits_for_schedule() && !has_begun(desired, tasks)
 }

@@ -30,6 +30,7 @@ pub(super) enum Tenure {
 impl Tenure {
     /// Checks a task's node.
     pub(super) fn of(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, task: &Task) -> Self {
+        // A task that waits for a node has none to leave.
         let Some(id) = task.node else { return Self::Stays };
         let Some(node) = builder.view.node(&id) else { return Self::Lost(Reason::NodeInvalid) };
         if let Some(primary) = task.primary {
@@ -58,8 +59,8 @@ impl Tenure {
         if builder.is_evicted(task.id) {
             return Self::Lost(Reason::NodeUnfit);
         }
-        // If the service got new constraints, an update replaces its tasks. This check is for
-        // changes of a node.
+        // The node has changed, as by losing a label. If it still meets the task's own constraints, only the
+        // service has changed, and its update replaces the task.
         let task_constraints = &task.spec().placement.constraints;
         if !desired.constraints.met_by(node) && !constraint::met(task_constraints, node) {
             return Self::Leaves(Reason::NodeUnfit);
@@ -187,7 +188,7 @@ impl<'t> Occupants<'t> {
             return;
         };
         if task.is_move && task.replaces == Some(older.id) {
-            // Both suit the service, and the new one takes over when it serves.
+            // Rebalancing moves the older task to another node. It serves until the new one takes over.
             self.dismiss_outgoing();
             self.outgoing = Some(Outgoing { task: older, tenure: Tenure::Stays });
             self.current = Some(task);

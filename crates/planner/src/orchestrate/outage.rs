@@ -22,7 +22,8 @@ pub(super) fn notice_delay(view: &Snapshot) -> Duration {
     period.saturating_mul(NOTICE_PERIODS)
 }
 
-/// Whether the task's end uses an attempt unless an outage excuses it.
+/// Whether an outage could excuse this task's exit: the exit would use one of a limited number of restart
+/// attempts, and the service depends on one that should keep running.
 pub(super) fn may_excuse(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let policy = &task.spec().restart;
     let state = task.status.state;
@@ -48,9 +49,11 @@ pub(super) fn excuses(view: &Snapshot, service: &Service, task: &Task, slot: &[&
         other.was_interrupted()
             || matches!(other.desired_reason, Some(Reason::DependencyAway | Reason::NodeInvalid))
     });
+    // Whether this task of a dependency serves, and was not still recovering when `task` ended.
     let was_available = |server: &Task| {
         let up_since = server.status.applied_at;
-        // A server that was up before the task started counts as returned only after an outage.
+        // The server has just come back if it came up after `task` started, or if this slot has been through
+        // an outage. Otherwise it was simply started first, which excuses nothing.
         let has_returned = slot_had_outage || up_since > task.started_at();
         let ended_during_recovery = task.status.applied_at < up_since.after(RECOVERY);
         if has_returned && ended_during_recovery {

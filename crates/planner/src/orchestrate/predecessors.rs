@@ -22,6 +22,7 @@ pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> boo
     if node.gives_up_tasks() || !task.wanted() || !serves(view, task) {
         return false;
     }
+    // The successor is one of the services in the stack's newest deployment.
     let stack = task.template.service_annotations.stack();
     let Some(deployment) = newest(view, stack) else { return false };
     let services = Vec::from_iter(

@@ -117,7 +117,8 @@ fn judge_first(
 ) -> Option<First> {
     let service = desired.service;
     let started_at = service.update_status()?.started_at.unwrap_or_default();
-    // Another manager may have accepted the rollback, with a clock ahead of the leader's.
+    // Tasks created since then belong to this update. The earlier time counts, because another manager may
+    // have accepted a rollback with a clock ahead of the leader's.
     let since = started_at.min(service.meta.updated_at);
     let task = first_new_task(builder, desired, slot, since)?;
     let missed_at = missed_deadline(builder, service, task);
@@ -128,7 +129,8 @@ fn judge_first(
         return Some(judge_migration(builder, service, slot, last));
     }
     let fails_probe = task.fails_probe();
-    // If no old task was serving, a task that could not start yet is not a failure.
+    // A missed deadline is a failure if the task fails its probe, or if it keeps a serving task from being
+    // replaced. Otherwise it may go on waiting, as for a node.
     let is_too_late =
         missed_at.is_some() && (fails_probe || has_serving_old_task(builder, desired, slot));
     Some(First {
@@ -178,8 +180,9 @@ fn is_watched(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, new: 
         && !awaits_sidecars(builder, desired.service, new)
 }
 
-/// True while the slot restarts a failed task of the present spec, and no old task serves there. A completed
-/// update cannot pause, so only this keeps a bad spec from stopping the tasks of all nodes that missed it.
+/// Whether this slot holds up the nodes that missed the update of a global service, and now catch up. It does
+/// while it retries a failed task of the current spec, and has no old task left. The update has completed and
+/// cannot pause, so only this keeps a bad spec from stopping the tasks on all those nodes.
 fn delays_catch_up(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -201,12 +204,14 @@ fn delays_catch_up(
     }
     let may_restart = |task: &Task| restart::allowed(task, &slot.tasks, builder.now, false);
     match occupants.current {
+        // The slot holds the others up until its retry is stable, or no attempt is left.
         Some(new) => !desired.is_good(new),
         None => occupants.ended.iter().copied().any(may_restart),
     }
 }
 
-/// Defers the replacement of ready tasks while a task that is not ready is about to be replaced.
+/// Defers the replacement of tasks that pass their readiness check, while one that fails it is being replaced.
+/// In a database only the primary may be ready, and replacing it last means a single failover.
 ///
 /// The rank is not enough: the parallelism may give all slots a turn, and a task may become the primary after
 /// its successor was prepared.
@@ -219,6 +224,7 @@ pub(super) fn defer_ready(slots: &mut [Progress], occupants: &[Occupants<'_>]) {
         return;
     }
     for (slot, tasks) in slots.iter_mut().zip(occupants) {
+        // A deferred slot gets no turn, and uses none of the parallelism.
         if slot.due != Due::AtOnce && can_defer(tasks) {
             slot.due = Due::No;
             slot.busy = false;
@@ -249,7 +255,7 @@ fn judge_migration(
 ) -> First {
     let pending =
         First { task: last.id, arrived: None, failed: false, is_good: false, waits: false };
-    // Earlier tasks count too, because the newest one may wait for its next run.
+    // The newest task may be a repeat that has yet to start, so any success with the same spec counts.
     let completed = slot.tasks.iter().find(|task| {
         task.status.state == TaskState::Complete && task.spec_version() == last.spec_version()
     });
@@ -287,6 +293,7 @@ fn due(
     occupants: &Occupants<'_>,
     dirty: bool,
 ) -> Due {
+    // A migration that may be halfway through its work is left to finish.
     if desired.service.is_awaited
         && occupants.outgoing.is_some_and(|old| must_finish(builder, desired, old))
     {
@@ -327,12 +334,13 @@ fn may_replace(
         return false;
     }
     match old.tenure {
-        // An update that waits leaves the tasks alone that have begun to start.
+        // While the update is paused or waits, it replaces only tasks that are still in state NEW.
         Tenure::Stays if update_waits && old.task.status.state > TaskState::New => false,
-        // Its own replacement would leave the old primary without a sidecar just when that one stops.
+        // The task is a sidecar, and the update of its primary will replace it anyway. Replacing it now would
+        // leave the old primary without a sidecar just when that one stops.
         Tenure::Stays if old.serves() && is_replaced_with_primary(builder.view, old.task) => false,
         Tenure::Stays => true,
-        // The restart policy only limits tasks with the same spec, so it does not apply to an update.
+        // The node is down. A successor with the same spec is a restart, so the restart policy must allow it.
         Tenure::Away => gets_new_spec || restart::allowed(old.task, &slot.tasks, builder.now, true),
         Tenure::Leaves(_) | Tenure::Lost(_) => true,
     }
@@ -359,6 +367,7 @@ fn may_try_again(
         task.id != old.task.id && task.ended_by_itself() && has_old_spec == next_has_old_spec
     };
     let Some(failed) = slot.newest().filter(is_failed_successor) else { return true };
+    // The built-in proxy backs off for longer, because each attempt may close the node's ports.
     let delay = if failed.template.is_proxy() {
         proxy_backoff(slot.tasks.iter().copied().filter(is_failed_successor).count())
     } else {
@@ -377,6 +386,7 @@ fn may_try_again(
     if old.has_to_leave() {
         return true;
     }
+    // The old task need not hurry, so the restart policy of the failed successor decides.
     restart::allowed(failed, &slot.tasks, builder.now, false)
 }
 
@@ -394,6 +404,7 @@ pub(super) fn is_busy(
     if new.status.unhealthy && has_taken_over && !desired.service.is_updating() {
         return false;
     }
+    // The task that `new` takes over from. In a stop-first update it may already have stopped.
     let old = match occupants.outgoing {
         Some(old) => old.serves().then_some(old.task),
         None => last_served(builder, slot, new),
@@ -411,7 +422,8 @@ pub(super) fn is_busy(
         return false;
     }
     if desired.can_take_over(builder, new, old) {
-        // The state may have rejected only the group that stops the old task, which then still runs.
+        // The new task is good. The replacement still lasts until the old task has its order to stop, and the
+        // new task's sidecars have started.
         return occupants.outgoing.is_some() || awaits_sidecars(builder, desired.service, new);
     }
     // The slot stays busy until the new task is good or misses its deadline.
@@ -430,7 +442,8 @@ fn last_served<'t>(builder: &PlanBuilder<'_>, slot: &Slot<'t>, new: &Task) -> Op
         |task: &Task| task.may_run() && task.node.is_some_and(|node| !builder.is_down(node));
     // The managers decided about the task after they had created `new`.
     let was_stopped_for_new = |task: &Task| task.meta.decided_version > new.meta.spec_version;
-    // The start time comes last, because a failed successor may have started later than the task that served.
+    // Prefer a task that still runs, then one that was stopped for `new`. The start time only breaks ties,
+    // because a failed successor may have started later than the task that served.
     let last =
         served.max_by_key(|task| (still_runs(task), was_stopped_for_new(task), task.ran_at))?;
     // A task can also fail while it is being stopped.
@@ -451,14 +464,15 @@ fn has_serving_old_task(
     })
 }
 
-/// Whether the task is a member whose node is away. Its successor waits for the node with the data, and that
-/// wait does not fail the update.
+/// Whether the task is a member (a replica with its own volume) whose node is away. Its successor waits for
+/// the node with the data, and that wait does not fail the update.
 fn is_absent_member(builder: &PlanBuilder<'_>, service: &Service, task: &Task) -> bool {
     let view = builder.view;
     let node = task.node.and_then(|node| view.node(&node));
     let is_away = node.is_none_or(|node| node.status.state != NodeState::Ready);
     // After the node's return, the scheduler needs a round to place the successor.
     let has_just_returned = report_due(view, task, builder.now).is_some();
+    // Stopping a task counts against a disruption budget only where members are affected.
     let has_budget = || max_parallelism(view, service).is_some();
     (is_away || has_just_returned) && has_budget()
 }
@@ -491,7 +505,8 @@ pub(crate) fn retained_tasks(service: &Service, slot: &[&Task]) -> [Option<TaskI
     [Some(slot[last_dirty].id), first_new.map(|task| task.id), served_last]
 }
 
-/// The first of these tasks, which are ordered by age, that was not stopped before it had [`arrived`].
+/// The first of these tasks, which are ordered by age, that was really tried: it should still run, or it ran
+/// or exited before it was replaced.
 fn not_cancelled<'t>(tasks: impl Iterator<Item = &'t Task>) -> Option<&'t Task> {
     let mut tasks = tasks.peekable();
     while let Some(task) = tasks.next() {

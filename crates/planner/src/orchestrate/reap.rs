@@ -57,6 +57,7 @@ pub(crate) fn service(builder: &mut PlanBuilder<'_>, tasks: &mut Vec<Arc<Task>>)
 pub(crate) fn loose(builder: &mut PlanBuilder<'_>, task: &Task) {
     orphan_when_due(builder, task);
     let is_ended_attachment = task.service().is_none() && task.status.state.is_terminal();
+    // An orphaned task was given up on a node that is down, and no slot needs it as history.
     if is_removable(task) || is_ended_attachment || task.status.state == TaskState::Orphaned {
         drop_task(builder, task, Reason::Removable);
     }
@@ -70,9 +71,9 @@ fn orphan_when_due(builder: &mut PlanBuilder<'_>, task: &Task) {
     }
 }
 
-/// Ends a task whose node has been down for too long. Otherwise returns the time when that will be
-/// so. Every change of the node by a manager or user restarts this time. A task whose fixed address is
-/// needed elsewhere ends at once.
+/// Ends a task whose node has been down for too long, or whose fixed address is needed elsewhere. If the node
+/// is down and neither applies, returns when it will have been down for too long; otherwise `None`. Every
+/// change of the node by a manager or user restarts that wait.
 fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
     if !task.may_run() {
         return None;

@@ -82,7 +82,8 @@ fn stop_surplus(
     desired: &DesiredService<'_>,
     occupants: &Occupants<'_>,
 ) {
-    // A node that has just returned may yet report that its task has ended, so prepared successors stay.
+    // The current task's node has just returned, and may yet report that the task has ended. Successors that
+    // are prepared but not started stay until then, because one may be needed after all.
     let are_only_prepared = occupants.surplus.iter().all(|task| task.desired == TaskState::Ready);
     if are_only_prepared
         && let Some(current) = occupants.current
@@ -124,7 +125,8 @@ fn take_over(
     if new.desired == TaskState::Ready && delay_ends > now {
         return builder.wake(service, delay_ends);
     }
-    // The new task gets its fixed address only after the old one has released it.
+    // The new task gets its fixed address only after the old one has released it, so the old one stops first.
+    // That is pointless if its node is down, or if no node could run the new task.
     let needs_address = crate::allocate::awaits_address(new, old.task)
         && old.tenure != Tenure::Away
         && has_node(builder.view, new.spec());
@@ -135,7 +137,8 @@ fn take_over(
     };
     match step {
         Step::StartNew => start(builder, desired, slot, new, Some(old.task)),
-        // Until the slot's turn, the old task keeps serving.
+        // Stopping it would leave the slot without a stable task, so the old one serves until the slot's
+        // turn.
         Step::StopOld if turn == Turn::Wait && old.serves() && progress < New::Good => {}
         Step::StopOld => leave(builder, new, old),
         Step::Wait => limit_wait(builder, desired, new, old, progress),
@@ -150,7 +153,7 @@ fn limit_wait(
     old: Outgoing<'_>,
     progress: New,
 ) {
-    // A task that could stay does not wait for a node without room.
+    // The move is only for balance, so it is called off if the successor misses its deadline.
     if new.is_move && old.tenure == Tenure::Stays {
         match succession::deadline(builder.view, new) {
             Some(at) if at <= builder.now => stop(builder, new, Reason::Superseded, Vec::new()),
@@ -167,6 +170,7 @@ fn limit_wait(
     if progress > New::Unplaced && old.outlasts_failures(builder) {
         return;
     }
+    // The old task must leave its node, so it stops at this time even if its successor isn't ready.
     match succession::departure(builder.view, new) {
         Some(at) if at <= builder.now => leave(builder, new, old),
         Some(at) => builder.wake(desired.service.id, at),
@@ -205,7 +209,8 @@ fn order(
     {
         return UpdateOrder::StopFirst;
     }
-    // The order has changed since the new task was started, and that task is not prepared yet.
+    // The new task was told to start before it was prepared, which only start-first does. The replacement
+    // continues in that order, even if the configured one has changed since.
     if new.desired > TaskState::Ready && new.status.state < TaskState::Ready {
         return UpdateOrder::StartFirst;
     }
@@ -292,6 +297,7 @@ fn restart_slot(
     newest: &Task,
 ) {
     let loss_reason = Tenure::of(builder, desired, newest).reason();
+    // A lost task has not failed by itself: its node, or the end of its primary, has cut it off.
     let is_lost = loss_reason.is_some() || newest.was_interrupted();
     let delay_ends = restart_delay::delay_ends(newest, &slot.tasks, builder.now);
     if !is_lost && delay_ends > builder.now {
@@ -316,7 +322,8 @@ fn restart_slot(
         let expect = vec![decided_task(newest)];
         return new_task.plan(builder, reason, start_after, expect, vec![end(newest, reason)]);
     }
-    // A migration may have done half of its work. Only a policy that allows a retry repeats it.
+    // An interrupted migration may have done half of its work. It doesn't count as lost, so only a policy
+    // that retries failures repeats it.
     let is_half_done = newest.was_interrupted() && service.is_awaited;
     if restart::is_unconditional(newest, loss_reason)
         || restart::allowed(newest, &slot.tasks, builder.now, is_lost && !is_half_done)
@@ -377,13 +384,14 @@ fn start(
         builder.wake(desired.service.id, start_time);
         return;
     }
-    // A predecessor that does not stop may still use the ports and resources of the node.
+    // The wait has timed out, but a predecessor may still hold ports and resources on the same node.
     let shares_node = predecessors.iter().any(|other| other.may_run() && other.node == task.node);
     if shares_node && task.node.is_some() && !schedule::has_capacity(builder, task) {
         return;
     }
     let mut expect = restart_delay::not_waited_for(builder, &predecessors);
-    // A deploy may change a migration while none of its tasks has the order to start.
+    // A deploy may change a migration until one of its tasks is told to start. So the start is valid only if
+    // the service is unchanged.
     if desired.service.is_awaited {
         expect.extend(decided_service(desired.service));
     }

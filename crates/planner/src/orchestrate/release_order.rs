@@ -26,20 +26,23 @@ pub(super) fn restarting_dependency(view: &Snapshot, service: &Service) -> Optio
     let primaries = chain(view, &service.spec);
     let is_primary = |other: &Service| primaries.iter().any(|it| it.id == other.id);
     links.retain(|(other, condition)| {
-        // The rule for migrations is stricter, and a stopped service does not come back.
+        // `dependencies` already waits for a migration with each new spec. A stopped service won't come back.
         if *condition == DependencyCondition::Completed || other.is_stopped() {
             return false;
         }
-        // Most sidecars follow their primary in each slot.
+        // A sidecar that the primary's old tasks rely on doesn't wait. It is replaced with its primary, slot
+        // by slot.
         if is_primary(other) && !is_only_for_new_tasks(view, service) {
             return false;
         }
         restarts_with(view, service, other)
     });
+    // There is nothing to wait for, or no task left to hold back.
     if links.is_empty() || !has_tasks_to_start(view, service) {
         return None;
     }
     for (other, condition) in links {
+        // The primary's update may need this sidecar to continue, so one updated slot is enough.
         let is_ready = if is_primary(other) && !service.spec.mode.is_job() {
             has_updated_slot(view, other)
         } else {
@@ -79,8 +82,9 @@ fn is_only_for_new_tasks(view: &Snapshot, sidecar: &Service) -> bool {
     !removed.any(had_same_primary)
 }
 
-/// Whether a slot of a primary has only a task of its current spec to join. A sidecar cannot wait for more:
-/// that task may need it to become healthy, and the update needs that to go on.
+/// Whether some slot of the primary has live tasks, all with its current spec, so that a sidecar can join
+/// one. The sidecar must not wait for more: the primary's task may need it to become healthy, and until then
+/// the update doesn't reach the other slots.
 fn has_updated_slot(view: &Snapshot, primary: &Service) -> bool {
     let slots = ServiceSlots::of(view, primary);
     let can_be_joined = |task: &Task| slots.is_current(task) && task_chain(view, task).all(is_live);
@@ -105,7 +109,7 @@ fn restarts_with(view: &Snapshot, service: &Service, other: &Service) -> bool {
     if written_at(service) != written_at(other) {
         return false;
     }
-    // Only a rollback continues past a dependency that has failed.
+    // The dependency's update has failed. An update waits for it, but a rollback continues.
     if other.is_paused() {
         return !service.is_rolling_back();
     }
@@ -140,6 +144,7 @@ fn is_rolled_out_by(deployment: &Deployment, service: &Service) -> bool {
     if !is_unsettled {
         return false;
     }
+    // Don't wait for a service that was broken before, and that the deployment has left unchanged.
     service.is_updating() || !was_only_awaited(entry, service)
 }
 
@@ -182,6 +187,7 @@ fn is_back(view: &Snapshot, service: &Service, condition: DependencyCondition) -
             slots_back += 1;
         }
     }
+    // If the service is a sidecar, its tasks are replaced again when its primary is updated.
     slots_back >= slots.desired && !has_yet_to_follow(view, service)
 }
 
@@ -210,6 +216,7 @@ pub(super) fn is_in_the_way(view: &Snapshot, old: &Task, waiting: &Service) -> b
         task.wanted() && task.status.state < TaskState::Assigned && task.status.fault.is_some()
     };
     let mut unplaced = view.tasks_of_service(&waiting.id).filter(|task| is_unplaced(task));
+    // If no node meets the new task's constraints, stopping `old` would not help.
     unplaced.any(|new| competes(old, new) && has_node(view, new.spec()))
 }
 
@@ -223,6 +230,7 @@ fn competes(old: &Task, new: &Task) -> bool {
     if new.status.state != TaskState::Pending {
         return false;
     }
+    // The amounts are not compared: any two reservations may compete for the same node.
     let reserves = |task: &Task| task.spec().resources.reservations != Reservations::default();
     let both_reserve = reserves(old) && reserves(new);
     both_reserve || holds_port(old, new)
@@ -231,6 +239,7 @@ fn competes(old: &Task, new: &Task) -> bool {
 /// Whether `old` holds a port of its host that `new` publishes.
 fn holds_port(old: &Task, new: &Task) -> bool {
     let ports = old.template.endpoint.ports.iter();
+    // Port 0 lets the host choose one, so it cannot clash.
     let mut on_host = ports.filter(|port| port.mode == PublishMode::Host && port.published != 0);
     on_host.any(|held| {
         let mut wanted = new.template.endpoint.ports.iter();

@@ -39,10 +39,12 @@ pub(super) fn service(
     let Scaling { stay, fill, surplus, unused, fills_lowest_numbers } =
         Scaling::of(builder, desired, tasks, replicas, has_slot_volumes);
 
+    // During a scale-down, outdated tasks are not replaced until the surplus slots are gone.
     let slots = Slots { stay: &stay, fill: &fill, apart: &[], exchange: surplus.is_empty() };
     match serve(builder, desired, slots) {
         Served::Advanced => return,
-        // The plan is full, and only new slots are left. The next plan continues with them.
+        // The plan is full. If only empty slots with the lowest free numbers are left, and no task is
+        // outdated, the next plan continues with them without reading the whole service again.
         Served::Part(made) if unused.is_empty() && fills_lowest_numbers && !desired.is_mixed() => {
             let cursor = ScaleUpCursor::rest(desired.service, replicas, &stay, &fill, made);
             if let Some(cursor) = cursor {
@@ -51,7 +53,8 @@ pub(super) fn service(
         }
         Served::Part(_) | Served::Slots => {}
     }
-    // A slot with volumes of its own goes only after their retirement is committed.
+    // A slot with its own volumes is removed only after they are marked as retired. Scaling to 0 retires no
+    // volume.
     if has_slot_volumes && replicas > 0 {
         let kept = Vec::from_iter(stay.iter().map(|slot| slot.number));
         let removed = Vec::from_iter(surplus.iter().chain(unused.values()).map(|slot| slot.number));
@@ -117,8 +120,8 @@ impl<'t> Scaling<'t> {
     }
 }
 
-/// The numbers of the slots whose members are stopped. Such a member returns in its own slot, because a lower
-/// free number would mount other volumes.
+/// The numbers of the slots whose members (replicas with their own volumes) are stopped. Such a member
+/// returns in its own slot, because a lower free number would mount other volumes.
 fn returning_members(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -174,6 +177,7 @@ fn give_up(
     slot: &Slot<'_>,
     reason: Reason,
 ) {
+    // This plan already changes a task of the slot, so the removal waits for the next one.
     if slot.tasks.iter().any(|task| builder.touched(task.id)) {
         return;
     }

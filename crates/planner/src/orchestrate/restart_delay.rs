@@ -44,6 +44,7 @@ pub(super) fn start_time<'t>(
 
 /// Until when a successor waits for this predecessor; `None` if it doesn't wait.
 fn awaited_until(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
+    // The task has a lease, so it must certainly have stopped, even if its node is down.
     if let Some(at) = fenced_at(builder, task) {
         return Some(at);
     }
@@ -51,7 +52,7 @@ fn awaited_until(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> 
     if !task.may_run() || builder.is_down(task.node?) {
         return None;
     }
-    // A predecessor that should still run counts as stopped now.
+    // A predecessor that is still wanted has no order to stop yet, so its timeout counts from now.
     let stop_requested_at = if task.wanted() { builder.now } else { task.meta.updated_at };
     Some(stop_requested_at.after(stop_timeout(builder.view, task)))
 }

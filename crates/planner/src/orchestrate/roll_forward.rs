@@ -31,7 +31,8 @@ pub(super) fn roll_forward(
 ) -> Option<Vec<Change>> {
     let id = service.id;
     let update = service.update_status();
-    // Two volumes with different images would change the spec back and forth.
+    // A roll-forward pauses the update, so it happens only once. Otherwise two volumes with different images
+    // would change the spec back and forth.
     if update.is_some_and(|it| it.state == UpdateState::Paused) {
         return None;
     }
@@ -68,12 +69,13 @@ fn is_trusted(view: &Snapshot, service: &Service, volume: &Volume, record: &Imag
     if service.order_of(&record.image) != ImageOrder::default() {
         return true;
     }
-    // Only restored managers can have forgotten such a request.
+    // The managers know of no such request. They can have forgotten it only if they were restored from a
+    // backup since, which raises the epoch. Even then, only another version of the same image is accepted.
     let was_restored = view.cluster().is_some_and(|cluster| record.order.epoch < cluster.epoch);
     if !was_restored || repository(&record.image) != repository(service.spec.image()) {
         return false;
     }
-    // The image then runs only on the node that has recorded it.
+    // The image must run only on the node that has recorded it.
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
     tasks.all(|task| task.node.is_none() || task.node == volume.node)
 }

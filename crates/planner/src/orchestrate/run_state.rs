@@ -54,7 +54,7 @@ fn stop_in_turn(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<T
     }
 }
 
-/// Whether a stopped service that must end first still runs.
+/// Whether `service` must keep running for now, because a dependent that is being stopped still has tasks.
 fn is_needed(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     let is_awaited = |task: &Task| {
         // A task that has overrun its grace period is not waited for.
@@ -88,14 +88,15 @@ pub(super) fn awaited_at_start(view: &Snapshot, service: &Service) -> Option<Unm
     if service.run_state != RunState::Starting {
         return None;
     }
-    // The start has overtaken the stop, and the tasks that still run need the planner again.
+    // The service was started again before its tasks were stopped. Waiting would leave them unmanaged.
     if view.tasks_of_service(&service.id).any(|task| task.wanted() && task.may_have_process()) {
         return None;
     }
     if let Some(unmet) = dependency_not_back(view, service) {
         return Some(unmet);
     }
-    // A started service would bridge the release's wait with tasks of its old spec.
+    // During a release, also wait for the dependencies that it restarts. Otherwise the service would fill the
+    // wait with tasks of its old spec.
     let release = newest(view, service.spec.annotations.stack())?;
     if release.status.state.is_active() { restarting_dependency(view, service) } else { None }
 }
@@ -126,7 +127,8 @@ fn dependency_not_back(view: &Snapshot, service: &Service) -> Option<UnmetDepend
 
 /// Whether `other` has met the `dependency` since its own start.
 fn is_back(view: &Snapshot, dependent: &Service, dependency: &Dependency, other: &Service) -> bool {
-    // `other` waits for its own turn. So even a migration that is done passes on the wait for its database.
+    // `other` still waits for its own dependencies. Even if it is a completed migration, its dependents must
+    // wait for the database behind it.
     if other.run_state == RunState::Starting {
         return false;
     }

@@ -34,6 +34,7 @@ impl ScaleUpCursor {
         for slot in filled.iter().rev().take_while(|slot| is_new(slot)) {
             first = slot.number;
         }
+        // The range ends with the last slot that is needed to reach `replicas`. `None` if none is needed.
         let remaining = u64::try_from(replicas.checked_sub(stay.len() + made)?).ok()?;
         let last = next.checked_add(remaining.checked_sub(1)?)?;
         Some(Self { version: service.meta.version, first, next, last })
@@ -78,6 +79,7 @@ pub(crate) fn resume(
             NewTask { desired: &desired, slot, again: None, beside: None, moves_to: None };
         new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
         if builder.is_full() {
+            // This slot's task did not fit, so the next plan begins with it.
             return Filled::Part(ScaleUpCursor { next: number, ..cursor });
         }
     }

@@ -58,6 +58,7 @@ fn due_next(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option
         job.scheduled_until = wall;
         return Some(last);
     }
+    // `take_last` has just set `last_missed` to the run before `last`, so the gap covers the skipped runs.
     if due.len() > 1 {
         job.gaps = job.gaps.with(Gap { after, until: job.last_missed });
     }
@@ -75,7 +76,7 @@ fn due_in_gap(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Opti
     // The oldest gap has the earliest times.
     for gap in gaps.0.iter_mut().rev().filter(|gap| before.is_ahead(gap, wall)) {
         if gap.after == Timestamp::default() {
-            // The job got its schedule while the clock was ahead.
+            // The job got its schedule while the clock was ahead, so this gap has no start. It begins now.
             gap.after = wall;
         } else if before.last_missed >= gap.until && gap.until > wall {
             // These runs were counted as missed, but they are still to come.
@@ -83,6 +84,7 @@ fn due_in_gap(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Opti
             job.last_missed = Timestamp::default();
         }
         let passed_runs = times(schedule, Gap { until: gap.until.min(wall), ..*gap });
+        // These runs are decided now, so they leave the gap.
         if !passed_runs.is_empty() {
             gap.after = wall;
         }

@@ -80,8 +80,8 @@ fn fill_slots(
     if fill.is_empty() {
         return Served::Slots;
     }
-    // While an update is paused or waits, new slots get the same spec as the existing ones. If that would add
-    // a writer they get the current spec, and wait only for what the update waits for.
+    // While an update is paused or waits, new slots copy the old spec from a task in an existing slot. If more
+    // replicas of that spec would write to one volume, they get the current spec instead.
     let mut existing = stay.iter().flat_map(|slot| slot.wanted());
     let model = match existing.find(|task| desired.keeps_spec(builder, task)) {
         Some(task) if can_scale_previous_spec(builder.view, desired.service) => Some(task),
@@ -97,7 +97,8 @@ fn fill_slots(
         let was_full = builder.is_full();
         new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
         if builder.is_full() {
-            // If the plan was full before, an existing slot may be unplanned, and `Part` would deny that.
+            // `Part` promises that all existing slots were planned, which may be false if the plan was
+            // already full.
             return if was_full { Served::Slots } else { Served::Part(index) };
         }
     }
@@ -114,7 +115,8 @@ fn task_to_copy<'t>(
 ) -> Option<&'t Task> {
     let original = match model {
         Some(task) => task,
-        // A user may have restarted the last task of the slot, which then has an order to stop.
+        // No other slot has one, so look at this slot's own tasks. Stopped ones count, as after a manual
+        // restart.
         None => slot.tasks.iter().copied().rfind(|task| desired.keeps_spec(builder, task))?,
     };
     // The volumes of this slot may refuse an image that other slots keep.
@@ -134,7 +136,8 @@ fn can_scale_previous_spec(view: &Snapshot, service: &Service) -> bool {
     })
 }
 
-/// Stops the old tasks whose storage another service needs before this update can go on.
+/// Breaks a cycle of updates that wait for each other's storage, as when two services exchange their volumes.
+/// Stops this service's old tasks whose storage another service waits for.
 fn break_deadlock(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, slots: &[Slot<'_>]) {
     let view = builder.view;
     let service = desired.service;

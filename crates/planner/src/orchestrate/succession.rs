@@ -97,7 +97,8 @@ pub(super) fn deadline(view: &Snapshot, task: &Task) -> Option<ClusterTime> {
     if state >= TaskState::Ready {
         return None;
     }
-    // The wait for a node begins when the predecessor has released the fixed address.
+    // The task gets its fixed address only after its predecessor has released it. So it has no deadline until
+    // then, and the timeout counts from the service's last task report, such as that predecessor's end.
     if state == TaskState::New && task.spec().has_fixed_address() {
         let tasks = || view.tasks_of_service(&service.id);
         if tasks().any(|old| !old.wanted() && awaits_address(task, old)) {

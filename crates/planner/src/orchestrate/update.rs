@@ -47,7 +47,7 @@ pub(super) struct Rollout {
 }
 
 impl Rollout {
-    /// Computes the progress; `None` if no task must be replaced.
+    /// Computes the progress; `None` if no update is running, and no task is outdated or must leave its node.
     ///
     /// The slots in `apart` are on nodes that accept no tasks now. A replacement that was already
     /// started there still counts.
@@ -63,7 +63,8 @@ impl Rollout {
             return None;
         }
         let mut config = desired.config();
-        // More turns than the budget allows would stop the members by slot number, and not by rank.
+        // Cap the parallelism (0 means unlimited) at the disruption budget. With more turns than that, the
+        // budget would admit the stops by slot number, and not in the order of `Rank`.
         let is_unlimited = config.parallelism == 0;
         if let Some(max) = max_parallelism(builder.view, desired.service)
             && (is_unlimited || config.parallelism > max)
@@ -108,6 +109,7 @@ impl Rollout {
         let dirty = self.slots.iter().any(|slot| slot.dirty);
         match desired.state() {
             None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
+                // No update is running, so an outdated slot begins one.
                 dirty && begin(builder, desired)
             }
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => {
@@ -178,9 +180,11 @@ impl Rollout {
         set(builder, desired, status)
     }
 
-    /// The fault of the new tasks that have no node.
+    /// The fault that reports the new tasks that missed their deadline but may still start, as for lack of a
+    /// node. `None` if there are none.
     fn unplaced(&self, builder: &PlanBuilder<'_>) -> Option<RolloutFault> {
         let waiting: Vec<TaskId> = self.firsts().filter(|it| it.waits).map(|it| it.task).collect();
+        // The first of them gives the cause for all.
         let task = builder.view.task(waiting.first()?)?;
         Some(RolloutFault::TasksUnplaced {
             count: waiting.len() as u64,
@@ -203,6 +207,7 @@ impl Rollout {
         let mut turns = vec![Turn::Wait; self.slots.len()];
         for index in by_rank {
             let slot = &self.slots[index];
+            // An urgent replacement ignores the parallelism.
             if slot.due == Due::AtOnce {
                 turns[index] = Turn::Begin;
             }
@@ -278,6 +283,7 @@ impl Rollout {
             return None;
         }
         let third = self.slots.len() / 3;
+        // With nothing taken, `free` is the whole parallelism. A window no larger than that gains nothing.
         let parallelism = self.free(0);
         (third > parallelism).then_some(third)
     }
@@ -310,6 +316,7 @@ impl Rollout {
     /// Number of additional replacements that the parallelism allows.
     fn free(&self, taken: usize) -> usize {
         match usize::try_from(self.config.parallelism).unwrap_or(usize::MAX) {
+            // As in Docker, 0 means no limit.
             0 => usize::MAX,
             parallelism => parallelism.saturating_sub(taken),
         }
@@ -330,7 +337,7 @@ pub(super) fn fail(
     desired: &DesiredService<'_>,
     failure: RolloutFault,
 ) -> bool {
-    // There is no rollback of a rollback.
+    // There is no rollback of a rollback, nor one of a single service if its deployment decides on that.
     let tries_rollback = !desired.rolls_back()
         && desired.config().failure_action == FailureAction::Rollback
         && !decides_rollback(builder.view, desired.service);
@@ -381,6 +388,7 @@ fn rollback(
 /// Why an update stops at a task.
 fn failure_of(builder: &PlanBuilder<'_>, task: TaskId) -> RolloutFault {
     let failed = builder.view.task(&task);
+    // Constraints can be the cause only if the task never got a node.
     let unplaced = failed.filter(|it| it.status.state < TaskState::Assigned);
     RolloutFault::NewTaskFailed {
         task,
@@ -405,7 +413,7 @@ fn explain(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool 
     }
     let Some(status) = desired.service.update_status() else { return false };
     if max_parallelism(builder.view, desired.service).is_some() {
-        // The budget changes with health and with time, and neither marks the service.
+        // The disruption budget changes with health and with time, and neither triggers a plan, so poll.
         builder.wake(desired.service.id, builder.now.after(disruption::RETRY));
     }
     let obstacle = waits_for(builder, desired);
@@ -466,5 +474,6 @@ pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
     if entry.action == DeployAction::Keep {
         return false;
     }
+    // The deployment rolls back as a whole, or the service is a one-shot, which a rollback would run again.
     entry.failure_action == FailureAction::Rollback || entry.is_one_shot(Some(service))
 }

@@ -146,7 +146,8 @@ impl Dirty {
 
     /// Sets how far the time of the next round is ahead of the wall clock, which schedules follow.
     pub fn set_clock_ahead(&mut self, ahead: Duration) {
-        // Wake-up times of schedules depend on the difference. Between two full passes it shrinks by 6 s.
+        // Wake-up times of schedules depend on this difference, so a jump needs a full pass. Normally it
+        // shrinks by 6 s between two full passes, which stays below the threshold.
         let has_jumped = self.clock_ahead.abs_diff(ahead) > Duration::from_secs(10);
         self.all |= has_jumped;
         self.clock_ahead = ahead;
@@ -211,7 +212,8 @@ impl Dirty {
                 self.mark_object(object);
             }
             Event::Updated { old: Object::Deployment(old), new: Object::Deployment(new) } => {
-                // A standby round of the stack's volumes follows a job that has completed.
+                // A job of the deployment has completed, so the stack's volumes may be due for a standby
+                // copy.
                 let mut services = old.status.services.iter().zip(&new.status.services);
                 self.all_volumes |= services.any(|(old, new)| old.completed_at != new.completed_at);
             }
@@ -225,6 +227,7 @@ impl Dirty {
         if self.short.is_empty() {
             return;
         }
+        // A removed object, a changed service or an ended task may free an address or a port.
         let released = match event {
             Event::Removed(_)
             | Event::Updated { new: Object::Service(_) | Object::Network(_), .. } => true,
@@ -360,6 +363,7 @@ impl Dirty {
             }
             Object::Task(task) => {
                 self.mark_task(task);
+                // A task that may run holds resources on its node.
                 self.capacity_changed |= task.may_run();
             }
             Object::Node(node) => self.mark(Scope::Node(node.id)),
@@ -384,6 +388,7 @@ impl Dirty {
         {
             self.slots.insert((service, node));
         } else if !self.is_fill(service, task) {
+            // The tasks that a large scale-up has just created are exempt: it continues from its cursor.
             self.services.insert(service);
         }
     }
@@ -410,7 +415,7 @@ impl Dirty {
         if new.is_under_review() && old.status.progress() != new.status.progress() {
             self.verdicts.push(new.status.applied_at, new.id);
         }
-        // The retry of a failed backup depends on these.
+        // Whether a failed backup of the task's volumes is retried depends on its state and its last report.
         if old.status.state != new.status.state || old.status.applied_at != new.status.applied_at {
             self.mark_volumes_of(new);
         }
@@ -439,7 +444,8 @@ impl Dirty {
         }
         if old.volumes != new.volumes {
             self.capacity_changed = true;
-            // A copy that has changed is in both lists.
+            // Mark each volume whose copy on this node has appeared, gone or changed. Only a copy with a mark
+            // names its volume.
             let gone = old.volumes.iter().filter(|copy| new.volume(&copy.name) != Some(copy));
             let added = new.volumes.iter().filter(|copy| old.volume(&copy.name) != Some(copy));
             self.volumes.extend(gone.chain(added).filter_map(|copy| Some(copy.mark?.volume)));
@@ -471,7 +477,7 @@ impl Dirty {
             self.comparison.set(Goal::of(view, now).is_some(), now);
         }
         work.balance = self.comparison.begin(now);
-        // A full pass adds these anyway.
+        // A changed node affects its tasks and all global services. A full pass adds those anyway.
         if !work.nodes.is_empty() && !self.all {
             let globals = self.globals.get_or_insert_with(|| globals(view));
             work.add_dependents_of_nodes(view, globals);
@@ -484,7 +490,8 @@ impl Dirty {
         work.add_dependents_of_networks(view);
         if std::mem::take(&mut self.all) {
             work.add_everything(view);
-            // Forget the removed services that have no tasks left.
+            // Forget the removed services that have no tasks left. After a full pass, `loose` has all their
+            // tasks.
             self.gone = work.loose.iter().filter_map(|task| view.task(task)?.service()).collect();
         }
         // Planning a service covers its slots, and sets its next wake-up.
@@ -709,6 +716,7 @@ impl Work {
     fn add_dependents_of_networks(&mut self, view: &Snapshot) {
         // The subnet of a removed network may serve a network without one.
         if self.networks.iter().any(|network| view.network(network).is_none()) {
+            // A network gets its VXLAN ids together with its subnets, so none means no subnet.
             let unallocated = view.networks().filter(|network| network.vnis.is_empty());
             self.networks.extend(unallocated.map(|network| network.id));
         }

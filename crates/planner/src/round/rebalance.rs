@@ -21,6 +21,7 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
         // Rebalancing is off, and no node has arrived that needs tasks.
         return dirty.comparison.set(false, builder.now);
     };
+    // The number of moves that may be in progress at the same time.
     let budget = match goal {
         Goal::Even => builder.view.cluster().map_or(0, |cluster| cluster.spec.rebalance),
         Goal::Refill(_) => MOVES_ON_ARRIVAL,

@@ -63,6 +63,7 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
             deferred.nodes.insert(node);
         }
     }
+    // A node may have room now, so all tasks without a node are tried again.
     if work.capacity_changed {
         view.unassigned().for_each(|task| schedule::enqueue(&mut builder, task));
     }
@@ -216,7 +217,8 @@ fn needs_whole_service(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
     if service.is_updating() || service.spec.mode.is_job() {
         return true;
     }
-    // An update may start if a wanted task, or the newest one, has another spec.
+    // An update may start if a wanted task has another spec. The newest task counts even if it has stopped,
+    // because a new spec also retries a slot whose restart attempts are used up.
     let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
     while let Some(task) = tasks.next() {
         let is_newest = tasks.peek().is_none();
