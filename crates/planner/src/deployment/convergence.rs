@@ -39,7 +39,8 @@ pub fn service_progress(
     let health = Health::of_revision(view, service, revision);
     let rollback = service.update_status().filter(|it| it.state == UpdateState::RollbackStarted);
 
-    // A deployment does not wait for paused nodes. A command has no result until a task has started.
+    // A global service may have no node that accepts tasks, as when all are paused. A deployment doesn't wait
+    // for such nodes, but a command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
     let has_no_node = is_global
         && !service.is_stopped()
@@ -63,6 +64,7 @@ pub fn service_progress(
     let slow_drain =
         health.drain(now).filter(|drain| now.since(drain.task.desired_since) >= QUICK_STOP);
     ServiceProgress {
+        // An earlier update that stays paused won't replace its old tasks, so those count as running too.
         running: if health.stays_paused { health.slots.serving() } else { health.slots.ready() },
         wanted: health.slots.desired,
         is_global,
@@ -85,7 +87,8 @@ fn verdict<'v>(
     health: &Health<'v>,
     now: ClusterTime,
 ) -> Verdict {
-    // The change has started an update, unlike scaling or the creation of the service.
+    // The change has started an update, unlike scaling or the creation of the service. An update without a
+    // start time (`None`) counts as older than the change.
     let is_updated = service.update_status().is_some_and(|update| {
         matches!(update.state, UpdateState::Updating | UpdateState::Completed)
             && update.started_at >= Some(health.since)
@@ -148,13 +151,15 @@ fn outcome(
     in_state(ConvergenceState::Converged)
 }
 
-/// Whether the service has a task, for a job in its present run.
+/// Whether the service has a task. For a job, only the tasks of its current run count.
 fn has_tasks(view: &Snapshot, service: &Service) -> bool {
+    // `None` for a service that is no job, and for all its tasks.
     let iteration = service.job.map(|job| job.iteration);
     view.tasks_of_service(&service.id).any(|task| task.job_iteration == iteration)
 }
 
-/// The last task of any spec that has failed since `since`. After a time-out, the last task of the run.
+/// The task to show the user: the last one of any spec that has failed since `since`. If a job's run has timed
+/// out, it is the job's newest task, whether or not that has failed.
 fn last_failed<'v>(
     view: &'v Snapshot,
     service: &'v Service,
@@ -193,6 +198,8 @@ fn slots(
     let mut progress = Vec::new();
     for (slot, number) in occupied.zip(1..) {
         let Some(task) = task_to_show(health, slot) else { continue };
+        // An outdated task is only shown while an update stays paused, so ask why it doesn't serve, and not why
+        // the rollout is incomplete.
         let gap = if slots.is_current(task) {
             slots.rollout_gap(slot, now)
         } else {
@@ -217,6 +224,7 @@ fn task_to_show<'v>(health: &Health<'v>, slot: &Slot<'v>) -> Option<&'v Task> {
         tasks.extend(health.slots.outdated(slot));
     }
     tasks.into_iter().rev().min_by_key(|task| {
+        // The states after COMPLETE are the other ways to end, such as FAILED and REJECTED.
         let has_failed = task.status.state > TaskState::Complete;
         (task.desired, has_failed, Reverse(task.status.state))
     })

@@ -36,6 +36,7 @@ pub(super) fn judge<'v>(
     if service.spec.mode.is_job() || service.is_awaited {
         return Crashes::Tolerated;
     }
+    // The user has allowed this share of slots to fail.
     if is_within_ratio(service, health) {
         return Crashes::Tolerated;
     }
@@ -63,6 +64,7 @@ fn is_within_ratio(service: &Service, health: &Health<'_>) -> bool {
     let allowed_millionths =
         service.spec.update.as_ref().map_or(0, |update| update.max_failure_millionths);
     let failing = health.slots.all.iter().filter(|slot| health.failures_in(slot) > 0).count();
+    // `failing / desired <= allowed`, multiplied out to stay in integers.
     failing as u128 * 1_000_000 <= u128::from(allowed_millionths) * u128::from(health.slots.desired)
 }
 
@@ -109,6 +111,7 @@ fn first_healthy_at(view: &Snapshot, service: &Service) -> Option<ClusterTime> {
     if slots.desired == 0 || only_runs_on_schedule {
         return Some(ClusterTime::default());
     }
+    // A task that still awaits its verdict has no time yet, and drops out.
     let healthy = slots.fresh_tasks().filter(|task| !task.verdict.is_failed());
     healthy.filter_map(|task| task.verdict.at()).min()
 }

@@ -65,13 +65,15 @@ fn stopped_slots(
     object: &PlannedObject,
 ) -> BTreeSet<u64> {
     let is_replaced = |task: &Task| object.replaced_tasks.contains(&task.id);
-    let wanted = concurrency(&new.spec);
+    // `None` stands for a global service. An update can't change the mode, so both are `None` or neither is.
+    let new_count = concurrency(&new.spec);
+    let scales_down = new_count < concurrency(&old.spec);
     // Without a scale-down, only the replaced tasks stop.
-    if wanted >= concurrency(&old.spec) {
+    if !scales_down {
         return running_slots(view, old, is_replaced);
     }
-    // The service scales down, and it is known which members go.
-    if let Some(keep) = wanted
+    // Each replica has its own volume, like the members of a database cluster. It is known which of those go.
+    if let Some(keep) = new_count
         && old.spec.has_members()
     {
         let surplus = surplus_members(view, old, keep);
@@ -96,6 +98,7 @@ fn exclusive_data(view: &Snapshot, service: &Service, slots: BTreeSet<u64>) -> V
     if slots.is_empty() {
         return Vec::new();
     }
+    // With `{{.Task.Slot}}` in a volume's name, the other slots' volumes are not affected.
     let data = if service.spec.has_slot_volumes() {
         written_in(view, service.id, &service.spec, slots)
     } else {
@@ -128,13 +131,14 @@ fn empty_volumes(
     empty
 }
 
-/// The stops of the conversions that a release causes. `after` must know who has made the release, because only
-/// an admin's release takes a volume out of the pool.
+/// The services that a release interrupts because it moves their volumes into or out of the node's storage pool
+/// (a conversion). `after` must know who has made the release, because only an admin's release takes a volume
+/// out of the pool.
 pub(crate) fn of_conversions(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
     conversions(after).difference(&conversions(view)).cloned().collect()
 }
 
-/// The running services that the pending conversions will stop.
+/// The running services that will be stopped while their volumes move into or out of the storage pool.
 fn conversions(view: &Snapshot) -> BTreeSet<DataEffect> {
     let mut effects = BTreeSet::new();
     for volume in pending_conversions(view).into_values() {
@@ -162,6 +166,7 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
             if protection == Protection::Retention && !uses_retention {
                 continue;
             }
+            // The effect names one of the services that mount the volume, or none if it is unused.
             let user = users_of(after, old.name(), old.slot).into_iter().next();
             effects.push(DataEffect {
                 kind: DataEffectKind::Unprotected,

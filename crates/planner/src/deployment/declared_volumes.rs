@@ -36,7 +36,9 @@ fn changed_labels(old: &Volume, new: &Volume) -> Vec<String> {
     let before = &old.annotations.labels;
     let after = &new.annotations.labels;
     let mut keys = BTreeSet::from_iter(before.keys().chain(after.keys()).map(String::as_str));
+    // The namespace label names the stack, and `adoption` reports a change of stack.
     keys.retain(|key| *key != NAMESPACE_LABEL && before.get(*key) != after.get(*key));
+    // The user sets the scope with a label, but the volume stores it in a field.
     if old.scope != new.scope {
         keys.insert(SCOPE_LABEL);
     }

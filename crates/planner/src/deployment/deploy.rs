@@ -65,11 +65,13 @@ impl<'v> DeployDraft<'v> {
         let mut release =
             Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?, now);
         release.declared = declarations::of_files(stack);
+        // Services refer to secrets and configs by id, so look those up in the state that has the new versions.
         let with_objects = view.after(&release.objects.changes)?;
         let mut candidates = Vec::new();
         for file in &stack.services {
             candidates.push(Candidate::of(&release, &with_objects, file)?);
         }
+        // `move_to` is the target of `--move-without-data`, and empty for a service that stays.
         let moves =
             Vec::from_iter(candidates.iter().map(|it| (&it.spec, it.file.move_to.as_str())));
         let folders = FolderPlan::of(view, &moves, options.node)?;
@@ -143,12 +145,14 @@ impl<'v> DeployDraft<'v> {
         for service in plan.objects.iter_mut().filter(|it| it.kind == "service") {
             service.replaced_binds = replaced_binds.remove(&service.name).unwrap_or_default();
         }
+        // `swarm up SERVICE` must leave the stack's other services as they are.
         if options.is_partial {
             partial::check_shared_payloads(view, stack, &versions, &plan.objects)?;
             plan.blocked_by = partial::other_rollout(view, stack);
             partial::check_unnamed(view, stack, &plan.objects)?;
         }
         if may_interrupt_migration(view, &stack.name, &plan) {
+            // A migration must not stop halfway. `expect` makes the write fail if one starts in the meantime.
             match jobs::no_migration_runs(view, &stack.name) {
                 Ok(expect) => plan.expect.extend(expect),
                 Err(migration) => plan.blocked_by = Some(migration.to_string()),
@@ -170,9 +174,11 @@ pub(crate) fn is_revival(
 ) -> bool {
     if let Some(job) = present.job {
         let has_failed = job.outcome().is_some_and(|it| it != RunOutcome::Succeeded);
-        // The timeout is a label, so a new one wouldn't start a run by itself.
+        // The user retries the job by sending the same spec again, or one with another timeout. The timeout is
+        // a label, so a new one wouldn't start a run by itself.
         let is_retry =
             !differs(spec, &present.spec) || spec.job_timeout() != present.spec.job_timeout();
+        // A scheduled job is left to its next run.
         return has_failed && !present.waits_for_schedule() && is_retry;
     }
     // A new label is no reason to repeat the work of a one-shot.
@@ -219,6 +225,7 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || service.is_awaited {
         return false;
     }
+    // A stopped service has no tasks on purpose. It is only broken if a start would leave a slot empty.
     if service.is_stopped() {
         return has_given_up(view, service, DeployAction::Keep, now);
     }
@@ -279,6 +286,7 @@ fn left_off(view: &Snapshot, stack: &StackSpec, plan: &DeployPlan) -> Vec<String
 /// The warning for a service that stays stopped or has 0 replicas; `None` for any other object.
 fn why_left_off(view: &Snapshot, stack: &StackSpec, object: &PlannedObject) -> Option<Notice> {
     let name = &object.name;
+    // Only services that exist after the deploy have a spec here.
     let spec = object.spec.as_ref()?;
     let Some(file) = stack.services.iter().find(|file| file.spec.annotations.name == *name) else {
         // A deploy only starts the services of its request.
@@ -316,6 +324,7 @@ impl<'a> Candidate<'a> {
         }
         may_update(&present.spec, &spec)
             .map_err(|reason| DeployError::NotUpdatable { service: name.clone(), reason })?;
+        // The files leave the number of replicas open, so the current one stays.
         if file.keeps_scale {
             spec.keep_scale(&present.spec);
         }
@@ -339,7 +348,8 @@ impl<'a> Candidate<'a> {
         Ok(candidate)
     }
 
-    /// Whether the deploy leaves the tasks running. A new placement may keep some of them.
+    /// Whether the service exists and the deploy may leave some of its tasks running. The placement is ignored,
+    /// because a new one only replaces the tasks whose nodes no longer qualify.
     fn keeps_tasks(&self) -> bool {
         self.present.is_some_and(|present| {
             let mut spec = self.spec.clone();
@@ -382,6 +392,7 @@ impl<'a> Candidate<'a> {
                 release.changes.push(Change::CreateService(Box::new(service)));
             }
         }
+        // A deploy also starts a service that `swarm stack stop` has stopped.
         if let Some(present) = self.present
             && present.is_stopped()
         {
@@ -400,6 +411,7 @@ impl<'a> Candidate<'a> {
         {
             release.objects.warnings.extend(release_warning(view, present, &self.spec));
         }
+        // `record` fills in `before`, `kind`, `deployer` and `is_declared`.
         let entry = DeployedService {
             name: self.spec.annotations.name.clone(),
             action: self.action,
@@ -427,7 +439,8 @@ impl<'a> Candidate<'a> {
     /// healthy too. Returns whether the service was broken without this release.
     fn await_if_broken(&mut self, release: &Release<'_>, now: ClusterTime) -> bool {
         let Some(present) = self.present else { return false };
-        // If this deploy continues an unfinished one, that one's `continue` still applies.
+        // An unfinished deployment may have found the service broken already. It then gave it the failure
+        // action `continue`, which still applies.
         if self.action == DeployAction::Await {
             let unfinished = release.unfinished(&present.spec.annotations.name, Some(present));
             return unfinished
@@ -435,7 +448,7 @@ impl<'a> Candidate<'a> {
         }
         if self.action == DeployAction::Keep && is_broken(release.view, present, now) {
             self.action = DeployAction::Await;
-            // A service that could not be rolled back still has the release that broke it.
+            // If the last rollback had to leave the service on this image, this is the release that broke it.
             return release.retained(&self.spec).is_none();
         }
         false
@@ -449,6 +462,7 @@ impl<'a> Candidate<'a> {
         options: &DeployOptions,
         now: ClusterTime,
     ) -> bool {
+        // A scheduled job is left to its next run.
         if present.waits_for_schedule() {
             return false;
         }
@@ -463,7 +477,8 @@ impl<'a> Candidate<'a> {
         if has_given_up(view, present, self.action, now) {
             return true;
         }
-        // Tasks that have succeeded run again for `swarm up`, or for new data in a secret or config.
+        // Tasks that have succeeded run again for `swarm up`, or for new data in a secret or config. A spec of
+        // the same release can only need new tasks for such data, or for a forced restart.
         let has_new_data =
             is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
         if !options.run_ended && !has_new_data {
@@ -476,7 +491,8 @@ impl<'a> Candidate<'a> {
     /// The changes for an existing service: they write the spec, resume a paused update, and allow an image
     /// that a node has refused.
     fn update(&self, view: &Snapshot, present: &Service, now: ClusterTime) -> Vec<Change> {
-        // New credentials alone are no reason to run a job.
+        // Unless the action is `Update`, the specs can only differ in their registry credentials (see
+        // `differs`). Those are stored too, except for a job, which would run again.
         let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
         let mut changes = Vec::new();
         if self.action == DeployAction::Update || has_new_login {
@@ -510,8 +526,12 @@ fn has_open_work(release: &Release<'_>, present: &Service, spec: &ServiceSpec) -
     if is_cancelled(view, present) || is_undone(view, present) {
         return true;
     }
-    // An earlier update still runs, or is paused and this deploy resumes it.
-    if present.is_updating() && !present.blocks_release() || present.is_paused() {
+    // An earlier update still runs. Jobs and migrations are judged by whether they complete instead.
+    if present.is_updating() && !present.blocks_release() {
+        return true;
+    }
+    // An earlier update is paused, and this deploy resumes it.
+    if present.is_paused() {
         return true;
     }
     // A node has refused to start the image on its volume, and this deploy allows it.
@@ -520,6 +540,7 @@ fn has_open_work(release: &Release<'_>, present: &Service, spec: &ServiceSpec) -
 
 /// Takes over the parts of the present spec that the files do not determine.
 fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
+    // This counts forced restarts. Any other value would replace the tasks.
     spec.task.force_update = present.task.force_update;
     // Omitted rollback settings are equivalent to explicit defaults.
     let rollback = |it: &ServiceSpec| it.rollback.clone().unwrap_or_default();
@@ -531,7 +552,8 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
         spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
         spec.annotations.fields.compose_volumes = true;
     }
-    // No registry answered, so the stored digest stays while the files name the same image.
+    // If no registry answered, the request has a bare tag. The stored digest then stays while the files name
+    // the same image, unless the service gains host access: a deployer may have chosen that digest.
     let is_same_image = spec.annotations.fields.file_image == present.annotations.fields.file_image;
     let present_adds_digest =
         present.image().strip_prefix(spec.image()).is_some_and(|suffix| suffix.starts_with('@'));
@@ -557,7 +579,8 @@ fn differs(spec: &ServiceSpec, present: &ServiceSpec) -> bool {
     spec != *present
 }
 
-/// Applies `restart: true`. As in Compose, such a restart causes no further one.
+/// Applies `restart: true` of `depends_on`: a service restarts when that dependency gets new tasks. As in
+/// Compose, such a restart causes no further one.
 fn restart_dependents(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
     let mut replaced = BTreeSet::new();
     for candidate in candidates.iter() {
@@ -622,6 +645,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
         }
     }
     for (name, service) in removed {
+        // The files define the service, possibly in an inactive profile, so it isn't pruned.
         if defined.contains(name) {
             continue;
         }

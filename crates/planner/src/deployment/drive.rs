@@ -51,6 +51,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, requests: &RequestSeries) -> O
         let Step { status, mut expect, mut changes, wake, examined, .. } = step;
         builder.examined += examined;
         wakes.push(wake);
+        // A step only has changes for services when it also changes the deployment's state.
         if status == deployment.status {
             continue;
         }
@@ -121,6 +122,7 @@ impl<'v> Step<'v> {
     /// ends.
     fn advance(&mut self, ids: &mut IdSource, requests: &RequestSeries) {
         for (position, (entry, status)) in self.deployment.entries().enumerate() {
+            // `observe` records the service's progress, and returns a fault if a user has changed it meanwhile.
             if self.awaits(entry, status.state)
                 && let Some(fault) = self.observe(position, entry)
             {
@@ -130,6 +132,7 @@ impl<'v> Step<'v> {
             }
         }
         let is_watching = self.watch_requests(requests);
+        // Services that only wait for a failed one are not blamed for missing the deadline.
         if !self.is_blocked() {
             self.check_deadline();
         }
@@ -150,6 +153,7 @@ impl<'v> Step<'v> {
             RolloutState::InProgress | RolloutState::Healthy => {
                 !self.rolls_back() && entry.spec.is_some()
             }
+            // Without an earlier spec, the rollback removes the service.
             RolloutState::RollingBack | RolloutState::RolledBack => entry.before.is_some(),
             _ => false,
         }
@@ -165,7 +169,8 @@ impl<'v> Step<'v> {
         }
     }
 
-    /// The state of a deployment that waits for no service any more.
+    /// The state of a deployment that waits for no service any more. It is still `Running` while it waits for
+    /// standby copies.
     fn final_state(&mut self) -> DeploymentState {
         let has_service_in = |state| self.status.services.iter().any(|it| it.state == state);
         if has_service_in(RolloutState::Failed) {
@@ -234,6 +239,8 @@ impl<'v> Step<'v> {
             self.status.failures.push(DeploymentFailure::new(&entry.name, obstacle));
             return None;
         }
+        // Equal versions mean that one log entry wrote the deployment and the service's spec. A later forced
+        // restart or secret rotation changes the version, but it is still the same release.
         let has_target_spec = service.meta.spec_version == self.deployment.meta.spec_version
             || target_spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
         if has_target_spec {
@@ -262,6 +269,7 @@ impl<'v> Step<'v> {
         if !self.rolls_back() && entry.is_one_shot(Some(service)) {
             status.is_irreversible |= health.slots.any_fresh(Task::may_have_started);
         }
+        // Only an update fails by its crashes. A new or rolled back service gets the usual number of attempts.
         let is_update = entry.before.is_some() && !self.rolls_back();
         let crashes = if is_update {
             crashes::judge(self.view, service, &health, self.changing())
@@ -280,7 +288,9 @@ impl<'v> Step<'v> {
             _ => RolloutState::InProgress,
         };
         self.status.services[position] = status;
+        // The progress deadline starts again whenever the sum over all services reaches a new high.
         self.progress += health.slots.ready().min(health.slots.desired) + u64::from(is_healthy);
+        // Counts the service and its tasks, as a measure of the plan's cost.
         self.examined += 1 + usize::try_from(health.slots.serving()).unwrap_or_default();
         match verdict {
             Verdict::Healthy => {}
@@ -333,6 +343,7 @@ impl<'v> Step<'v> {
             let Some(service) = service_of(view, deployment.stack(), &entry.name) else { continue };
             let look = Look { view, series, service, limit, now };
             let status = &mut self.status.services[position];
+            // The first look at a service records its error rate before the deployment.
             let watch = status.watch.get_or_insert_with(|| look.begin(deployment));
             if watch.has_ended || status.state == RolloutState::Failed {
                 continue;
@@ -372,7 +383,8 @@ impl<'v> Step<'v> {
         self.report(&entry.name, fault);
     }
 
-    /// Whether the service is a migration that was cut off during this deployment, under any restart policy.
+    /// Whether the service is a migration whose task was cut off before it could exit, during this deployment.
+    /// That counts even if its restart policy would start it again.
     fn is_half_migrated(&self, service: &Service, health: &Health<'_>) -> bool {
         if self.rolls_back() || !service.is_awaited {
             return false;

@@ -49,6 +49,7 @@ impl FolderPlan {
             let name = spec.annotations.name.as_str();
             plan.move_to(view, &users, name, target).map_err(|why| conflict(name, why))?;
         }
+        // The request names no node of the cluster, so there is nothing to tie services to.
         let Some(here) = here.and_then(|id| view.node(&id)) else { return Ok(plan) };
         for user in &users {
             if !plan.move_members.contains(user.service) {
@@ -101,9 +102,11 @@ impl FolderPlan {
         name: &str,
         target: &str,
     ) -> Result<(), FolderRefusal> {
+        // A service without host folders or devices is not among the `users`.
         let user = users.iter().find(|user| user.service == name).ok_or(FolderRefusal::NotTied)?;
         let destination = destination(view, target)?;
         let source_host = Home::of(view, user).map(|home| home.host);
+        // Of the services that share its folders, those tied to the same host move too.
         let moves_along = |other: &FolderUse<'_>| match Home::of(view, other) {
             Some(home) => Some(home.host) == source_host,
             // A service without a tie follows, unless its constraints choose its node.
@@ -150,11 +153,13 @@ impl FolderPlan {
             None => {}
         }
         self.move_members.insert(name.to_owned());
+        // The service wasn't tied to a node, so it leaves nothing behind.
         let Some(home) = Home::of(view, user) else { return Ok(()) };
         // The service is on the target node already.
         if node.is_some_and(|node| home.is(node.id)) {
             return Ok(());
         }
+        // The data is in the folders that the tie has recorded. The files may name other paths by now.
         let own_tie = view.folder_ties(user.stack).iter().find(|tie| tie.service == name);
         let folders = own_tie.map_or(&user.folders, |tie| &tie.folders);
         let data_folders = folders.iter().filter(|folder| !folder.is_device);
@@ -233,7 +238,9 @@ fn group<'u, 's>(
     members
 }
 
-/// Refuses a project that has another path on this host. The tied node would create that path empty.
+/// Refuses a deploy from `here` that names another path for a mount than the service's tie to another node
+/// does, as when the project is checked out in different folders on two hosts. The service would stay on the
+/// tied node, which would create the new path empty.
 fn check_paths(
     view: &Snapshot,
     users: &[FolderUse<'_>],
@@ -256,6 +263,7 @@ fn check_paths(
         }
         for new in user.folders.iter().filter(|folder| !folder.is_device && !is_tied(folder)) {
             let is_old_path = |old: &&HostFolder| {
+                // Only a mount at the same place in the container can be the same mount.
                 if old.target != new.target {
                     return false;
                 }

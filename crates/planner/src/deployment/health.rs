@@ -73,16 +73,18 @@ impl<'v> Health<'v> {
         }
     }
 
-    /// Judges the change of this service alone that wrote the revision `number`. The present run of a job must
-    /// complete, also if the job has a schedule.
+    /// Judges a change of this one service, outside of a deployment, by the revision `number` that it wrote.
+    /// The current run of a job must complete, even if the job has a schedule.
     pub(super) fn of_revision(view: &'v Snapshot, service: &'v Service, number: u64) -> Self {
         let own_position = service.revisions.partition_point(|revision| revision.number < number);
         let (earlier, since_change) = service.revisions.split_at(own_position);
         let own = since_change.first();
         // If this state has no such revision, the change counts as just written.
         let written_at = own.map_or(view.at(), |revision| revision.created_at);
-        // A start after the change is the service's next try.
+        // If the service was stopped and started after the change, only failures since that start count.
         let mut health = Self::of(view, service, written_at.max(service.started_at));
+        // The service's update status says nothing about this change if the change began no update, as with
+        // scaling, or if the service was started again and that update no longer runs.
         let began_no_update = since_change.iter().all(|revision| revision.update.is_none());
         let was_started_after_update = service.started_at > written_at && !service.is_updating();
         health.has_earlier_update = began_no_update || was_started_after_update;
@@ -90,7 +92,7 @@ impl<'v> Health<'v> {
         if let Some(own) = own
             && let Some(previous) = earlier.last()
         {
-            // Scaling to the current number leaves the spec as it is.
+            // The user has asked for a number of tasks. Scaling to the current number leaves the spec as it is.
             health.needs_all_slots = own.scales || own.spec == previous.spec;
         }
         health.slots.rule.must_complete |= service.spec.mode.is_job();
@@ -105,6 +107,7 @@ impl<'v> Health<'v> {
     /// Whether the service is healthy, has failed, or needs more time. The first rule that applies decides.
     pub(super) fn verdict(&self, crashes: &Crashes<'_>, now: ClusterTime) -> Verdict {
         let must_complete = self.slots.rule.must_complete;
+        // A stopped service should have no tasks, so there is nothing to wait for.
         if self.service.is_stopped() {
             return Verdict::Healthy;
         }
@@ -115,7 +118,8 @@ impl<'v> Health<'v> {
         if let Some(fault) = cut_short(self.service) {
             return Verdict::Failed(fault);
         }
-        // The service keeps an image that it won't start until a user asks for it.
+        // A node refuses to start the image on a volume that another image has changed, until a user chooses
+        // one.
         if let Some(why) = awaited_order(self.view, self.service).map(|it| it.message()) {
             return Verdict::Failed(RolloutFault::ImageAwaitsRequest { why });
         }
@@ -161,6 +165,7 @@ impl<'v> Health<'v> {
     /// The status of the service's update, if that makes the change fail.
     pub(super) fn failed_update(&self) -> Option<&'v UpdateStatus> {
         let update = self.service.update_status()?;
+        // An update from before the change only fails it if it has broken slots that the change needs.
         if self.has_earlier_update {
             return self.has_too_few_intact_slots().then_some(update);
         }
@@ -186,7 +191,8 @@ impl<'v> Health<'v> {
         intact < self.slots.desired
     }
 
-    /// Why an update has failed: the last failed task if that has paused it, or else what it has recorded.
+    /// Why an update has failed. For a paused update that is the last task that failed since the change, if
+    /// any. Otherwise it is what the update's status has recorded.
     fn fault_of(&self, update: &UpdateStatus) -> RolloutFault {
         if update.state.is_paused() {
             let last_failed = self.slots.failed_tasks().max_by_key(|task| task.status.applied_at);
@@ -247,8 +253,9 @@ impl<'v> Health<'v> {
         failed(self.service, last, slot.map_or(0, |slot| self.failures_in(slot)))
     }
 
-    /// The failure of a service with a task that has failed its probe for the progress deadline, counted from
-    /// the change at the earliest. A deployment has a deadline of its own.
+    /// Fails the service if a task still fails its probe after `probe_limit`, counted from the change at the
+    /// earliest; `None` otherwise. Only waiting commands need this, because a deployment has its progress
+    /// deadline.
     pub(super) fn overdue(&self, now: ClusterTime) -> Option<Verdict> {
         let rule = &self.slots.rule;
         // A job only has to complete, and a running update judges its tasks itself.
@@ -314,10 +321,11 @@ impl<'v> Health<'v> {
         Some(node.description.hostname.as_str())
     }
 
-    /// The task of the service, or of a sidecar's primary, that uses its grace period now and may take the
-    /// longest.
+    /// Of the tasks that are stopping within their grace period, the one that may take the longest. For a
+    /// sidecar, the tasks of its primaries count too.
     pub(super) fn drain(&self, now: ClusterTime) -> Option<Drain<'v>> {
-        // Otherwise a primary that keeps crashing would suspend the deadline of its sidecar forever.
+        // A sidecar's task that stops because its primary has exited doesn't count. Otherwise a primary that
+        // keeps crashing would suspend the deadline of its sidecar forever.
         let follows_crash = |task: &Task| {
             let primary = task.primary.and_then(|id| self.view.task(&id));
             primary.is_some_and(|it| it.ended_by_itself())
@@ -350,7 +358,8 @@ impl<'v> Health<'v> {
         let mut new = self.slots.fresh_tasks().filter(|task| task.meta.created_at >= self.since);
         let task = new.find(|task| !task.status.warnings.is_empty())?;
         let host = &self.view.node(&task.node?)?.description.hostname;
-        // Viewers get this text, and redaction doesn't search strings.
+        // Leave out the container's output: users with the viewer role get this text, and redaction doesn't
+        // search strings.
         let warnings = task.status.warnings.iter();
         let messages = warnings.map(|it| it.to_fault().without_output().with_advice());
         Some(format!("node {host}: {}", Vec::from_iter(messages).join("; ")))
@@ -428,7 +437,8 @@ impl<'v> Health<'v> {
         if self.tasks().any(|task| !task.wanted() && reporting_node(task).is_some()) {
             return true;
         }
-        // After a rename, the tasks of the old service serve until the new ones have their verdicts.
+        // After a rename, the tasks of the old service serve until the new ones have their verdicts. Once those
+        // are in, the old tasks are about to be stopped.
         let predecessors = self.service.predecessors.iter();
         let mut renamed = predecessors.flat_map(|id| self.view.tasks_of_service(id));
         if renamed.any(|task| task.wanted()) && !self.slots.awaits_verdict() {
@@ -445,8 +455,9 @@ impl<'v> Health<'v> {
         })
     }
 
-    /// How long a task must run: the monitor period, after the longest run of a crashed task. A long run gets a
-    /// longer margin, because the time of a crash varies.
+    /// How long a task must run to count as stable. Without crashes that is the monitor period. Otherwise the
+    /// task must outlive the longest run of a crashed one: by the monitor period, or by half of that run if
+    /// that is more, because the time of a crash varies.
     fn watch(&self) -> Duration {
         let longest = self.crashes.iter().map(|it| it.run).max().unwrap_or_default();
         longest.saturating_add(self.slots.rule.monitor.max(longest / 2))
@@ -480,7 +491,7 @@ fn failed(service: &Service, last: &Task, count: usize) -> RolloutFault {
     }
 }
 
-/// What has made the service a server, in the user's terms.
+/// Why the service is expected to keep running, for the message about tasks that exit without an error.
 fn why_server(service: &Service) -> &'static str {
     let spec = &service.spec;
     if spec.is_routed() {

@@ -32,7 +32,8 @@ pub struct OldImage {
     pub last_deploy_at: ClusterTime,
 }
 
-/// Sorts the images of all specs that run or can return.
+/// Divides the images that any stored spec names into those that nodes must keep and those that they may
+/// remove.
 #[must_use]
 pub fn image_needs(view: &Snapshot) -> ImageNeeds {
     let protected: BTreeSet<DeploymentId> =
@@ -52,6 +53,7 @@ pub fn image_needs(view: &Snapshot) -> ImageNeeds {
                     *last = deployment;
                 }
             }
+            // A task, a service or a protected revision names the image.
             _ => {
                 required.insert(image.lookup_name());
             }
@@ -74,12 +76,13 @@ fn oldest_first(view: &Snapshot, last_users: BTreeMap<String, &Deployment>) -> V
     images
 }
 
-/// The `newest` deployment of a stack, the last completed one, and the target of `swarm stack rollback`.
-/// After a rollback also the restored revision, from which jobs take their images. With history, also
-/// the revisions that its snapshots belong to.
+/// The deployments of a stack whose images nodes must keep: the `newest`, the last completed one, and the
+/// target of `swarm stack rollback`. After a rollback also the restored revision, from which jobs take their
+/// images. If its volumes keep snapshots, also the revisions that those belong to.
 fn protected_revisions(view: &Snapshot, newest: &Deployment) -> Vec<DeploymentId> {
     let all: Vec<&Deployment> = view.deployments_of(newest.stack()).map(AsRef::as_ref).collect();
     let completed = all.iter().copied().rfind(|it| it.status.state == DeploymentState::Completed);
+    // `target_revision` is 0 unless `newest` is a rollback, and no revision has that number.
     let restored = all.iter().copied().find(|it| it.revision == newest.target_revision);
     let target = previous::revision(&all).ok().flatten();
     let in_history = revisions_in_history(view, newest.stack(), view.at());

@@ -56,7 +56,8 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices,
     Ok(warnings)
 }
 
-/// Refuses a stack whose services do not run a completed revision.
+/// Refuses `--images-from` unless the services of that stack run exactly its last revision, and that has
+/// completed.
 fn check_tested(view: &Snapshot, stack: &str) -> Result<(), DeployError> {
     let refuse = |reason: ImageRefusal| {
         Err(DeployError::conflict(format!("cannot take the images of stack {stack}"), reason))
@@ -121,9 +122,11 @@ fn spec_with_image<'v>(
 fn forked(view: &Snapshot, stack: &StackSpec, file: &StackServiceSpec) -> Option<ServiceSpec> {
     let request = stack.data_from.as_ref()?;
     let source = request.fork.source.as_str();
+    // Service names begin with their stack's name, so swap that prefix.
     let name = format!("{source}{}", file.spec.annotations.name.strip_prefix(&stack.name)?);
     let mut spec = spec_at_fork(view, request, &name)?;
-    // A rollback leaves the spec of a rejected migration in place, and the fork would run it.
+    // A rollback leaves the spec of a rejected migration in place, and the fork would run it. So if the fork
+    // takes the source as it is now, use the spec of the release that the source really runs.
     let forks_newest_revision =
         newest(view, source).map(|it| it.id) == request.revision.map(|it| it.deployment);
     if let Some(present) = service_of(view, source, &name)
@@ -132,6 +135,7 @@ fn forked(view: &Snapshot, stack: &StackSpec, file: &StackServiceSpec) -> Option
     {
         spec.clone_from(released_spec(view, present)?);
     }
+    // The service has `build`, and this deploy brings no new image.
     if file.keeps_image {
         return Some(spec);
     }
@@ -140,8 +144,9 @@ fn forked(view: &Snapshot, stack: &StackSpec, file: &StackServiceSpec) -> Option
     (keeps_digest && spec.has_pinned_image_of(&file.spec)).then_some(spec)
 }
 
-/// The spec of the same service in the stack `other`. Refuses unless it has a built image for a service that
-/// needs one, or a digest for the image that the file names.
+/// The spec whose image `--images-from other` gives to a service: that of the same service in the stack
+/// `other`. Refuses unless that has a built image where the file has `build`, or a digest for the image that
+/// the file names.
 fn promoted<'v>(
     view: &'v Snapshot,
     other: &str,
@@ -161,8 +166,9 @@ fn promoted<'v>(
     Err(ImageRefusal::OtherImage { service: name, image: source.image().to_owned() })
 }
 
-/// The spec of a service in the release that its stack runs. A rollback leaves the newer spec of a job in
-/// place, so the revisions have the released one. `None` for a job that only a rejected release had.
+/// The spec that a service has in the release that its stack runs. That is usually its current spec. However, a
+/// rollback leaves the newer spec of a job in place, so a job's released spec comes from the earlier
+/// deployments. `None` for a job that only a rolled back release had.
 pub(super) fn released_spec<'v>(
     view: &'v Snapshot,
     service: &'v Service,
@@ -216,6 +222,7 @@ fn released_job_spec<'v>(
             is_past_rollback = true;
             released = None;
         } else {
+            // The job didn't exist in this release.
             let (entry, _) = deployment.service(name)?;
             released = entry.spec.as_ref();
             // A deploy that did not touch the job has only copied its stored spec.

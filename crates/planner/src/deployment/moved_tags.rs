@@ -58,6 +58,7 @@ impl<'v> Held<'v> {
             spec.take_image(source);
         } else if let TaskRuntime::Container(container) = &mut spec.task.runtime {
             self.image().clone_into(&mut container.image);
+            // The platforms were those of the requested digest, and a volume or folder records none.
             spec.task.placement.platforms.clear();
         }
     }
@@ -144,6 +145,7 @@ fn choose<'v>(
     if is_same_image(held.image(), spec.image()) {
         return Ok(Choice::Requested);
     }
+    // `Some` if a deployer or a worker may have planted the held image. It is then never kept.
     let doubt = doubt(view, stack, spec, lookup, held);
     // The tag has only moved for other platforms, so a new digest would restart the tasks for nothing.
     if runs_same_manifests(view, spec, lookup, held.image()) {
@@ -171,6 +173,7 @@ fn without_digest<'v>(
     spec: &ServiceSpec,
 ) -> Option<&'v ServiceSpec> {
     let service = service_of(view, stack, &spec.annotations.name)?;
+    // A request without a digest has none to add.
     let (tag, _) = spec.image().split_once('@')?;
     let runs = view.tasks_of_service(&service.id).any(|it| it.wanted() && it.may_have_started());
     (service.spec.image() == tag && runs).then_some(&service.spec)
@@ -243,7 +246,8 @@ fn image_on_folders<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> 
     if user.folders.iter().all(|folder| folder.is_device) {
         return None;
     }
-    // A project keeps its data when it gets another name, and when its folder is moved.
+    // The tie is for the same data if it has the service's name, even though the project folder has moved. It
+    // also is if it shares a folder, as after a rename; a read-only folder only counts within the stack.
     let has_same_data = |tie: &FolderTie| {
         let shared = user.shared(&tie.folders);
         tie.service == *name
@@ -264,6 +268,7 @@ fn runs_same_manifests(
     lookup: &TagLookup,
     held: &str,
 ) -> bool {
+    // The registry no longer has the held image, so nobody could compare the manifests.
     let Some(earlier) = in_registry(lookup, held) else { return false };
     let gets_other_manifest =
         |node: &Node| earlier.changed_platforms.iter().any(|platform| is_for(platform, node));
@@ -294,12 +299,15 @@ fn nodes_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Node> {
 /// Whether a node may pull the manifest of this platform. A manifest without one may run anywhere.
 fn is_for(platform: &Platform, node: &Node) -> bool {
     let own = &node.description.platform;
+    // Nodes report names like `x86_64` and `armv7l`, where registries say `amd64` and `arm`.
     let architecture = match go_architecture(&own.architecture) {
         name if name.starts_with("armv") => "arm",
         name => name,
     };
-    platform.os.is_empty()
-        || platform.os == own.os && go_architecture(&platform.architecture) == architecture
+    if platform.os.is_empty() {
+        return true;
+    }
+    platform.os == own.os && go_architecture(&platform.architecture) == architecture
 }
 
 /// What the registry has said about an earlier `image` of the tag; `None` if it doesn't have that digest.
@@ -307,7 +315,8 @@ fn in_registry<'l>(lookup: &'l TagLookup, image: &str) -> Option<&'l EarlierImag
     lookup.earlier.iter().find(|it| is_same_image(&it.digest, image))
 }
 
-/// Why the service must not get the `held` image unless the user names it.
+/// Why the `held` image may have been planted by a deployer or a worker, so that the service must not get it
+/// unless the user names it. `None` if it can be trusted.
 fn doubt(
     view: &Snapshot,
     stack: &StackSpec,
@@ -320,13 +329,17 @@ fn doubt(
         Held::Volume(volume, image) => {
             let node = view.volume_node(volume).and_then(|id| view.node(&id));
             let is_on_manager = node.is_some_and(|it| it.is_manager());
+            // The volume's node has reported this image, and a compromised worker could report any. It is
+            // trusted if the registry has that digest too.
             if !is_on_manager && in_registry(lookup, image).is_none() {
                 return Some("only a worker vouches for the image that last ran on its volume");
             }
             gets_host_access(view, stack, spec)
         }
+        // Only admins choose the image of a service with host folders.
         Held::Folder(_) => false,
     };
+    // A deployer exists now, or has changed one of the stack's services in the past.
     let has_deployers = || {
         view.users().any(|it| it.rights.role == Role::Deployer)
             || services_of(view, &stack.name).values().any(|it| !it.deployer.is_empty())

@@ -64,8 +64,8 @@ impl ObjectChanges {
         Ok(this)
     }
 
-    /// Marks the stack's secrets and configs that the files use and do not define. The files could not
-    /// create them again after a removal of the stack.
+    /// Makes a secret or config of the stack outlive `swarm stack rm` if the files use it but don't define it,
+    /// because the files could not create it again.
     fn mark_external(&mut self, view: &Snapshot, stack: &StackSpec) {
         let containers = || stack.services.iter().filter_map(|it| it.spec.task.container());
         let secrets = containers()
@@ -99,6 +99,7 @@ impl ObjectChanges {
     ) -> Self {
         let mut this = Self::default();
         for change in reversals(view, changes) {
+            // In a reversal, `after` is the earlier version that gets the name back.
             let all = versions(view, change.after, |id| id == change.after);
             // The earlier version has been removed.
             let Some(target) = all.iter().find(|version| version.is_wanted) else { continue };
@@ -126,7 +127,8 @@ impl ObjectChanges {
             let id = match (view.network_by_name(&name), network.is_external) {
                 (None, true) => return Err(DeployError::Missing { kind, name }),
                 (Some(found), true) => {
-                    // If the stack owns the network, its files could no longer create it after a removal.
+                    // The files now call a network of this stack external. They could not create it again, so
+                    // it must outlive `swarm stack rm`.
                     let mut marked = found.spec.annotations.clone();
                     marked.outlive_stack();
                     if marked.stack() == stack.name && marked != found.spec.annotations {
@@ -209,8 +211,9 @@ impl ObjectChanges {
         Ok(())
     }
 
-    /// The rotations to record. They continue those of an `unfinished` deployment whose versions still have
-    /// their names, so that a rollback needs only the newest deployment.
+    /// The rotations of secrets and configs that the new deployment records: its own, and those of an
+    /// `unfinished` deployment before it that are still in effect. So a rollback needs only the newest
+    /// deployment.
     pub(super) fn into_versions(
         self,
         view: &Snapshot,
@@ -251,7 +254,9 @@ fn reversals<'d>(
 ) -> Vec<VersionChange> {
     let mut by_name = BTreeMap::<(&str, &str), VersionChange>::new();
     for change in rotations {
+        // Nothing has the name any more.
         let Some(current) = holder(view, change.after, &change.name) else { continue };
+        // A reversal starts as "current to current", and each rotation moves its `after` back.
         let unchanged = VersionChange { before: current, after: current, ..change.clone() };
         let reversal = by_name.entry((current.kind(), &change.name)).or_insert(unchanged);
         // The name goes one step further back, unless a user has rotated it since this change.
@@ -314,6 +319,7 @@ pub(super) fn bind_payloads(view: &Snapshot, spec: &mut ServiceSpec) -> Result<(
     let missing = |kind, name: &String| DeployError::Missing { kind, name: name.clone() };
     for reference in &mut container.secrets {
         let found = view.secret_by_name(&reference.name).or_else(|| view.secret(&reference.id));
+        // Internal secrets belong to the system, and are hidden from users.
         let usable = found.filter(|secret| !secret.internal);
         reference.id = usable.ok_or_else(|| missing("secret", &reference.name))?.id;
     }
@@ -324,8 +330,9 @@ pub(super) fn bind_payloads(view: &Snapshot, spec: &mut ServiceSpec) -> Result<(
     Ok(())
 }
 
-/// Rewrites the creation of a secret or config so that it creates an unused version. A later plan then only
-/// renames it, so a stack may have more data than one entry of the log.
+/// Rewrites the creation of a secret or config so that it creates an unused version; `None` for any other
+/// change. The deploy then only has to rename that version, so a stack's secrets and configs need not fit into
+/// one Raft log entry.
 #[must_use]
 pub fn upload_payload(view: &Snapshot, change: &Change) -> Option<Change> {
     let mut change = change.clone();
@@ -356,8 +363,8 @@ pub(super) fn remove_unused_versions(view: &Snapshot, stack: &str) -> Vec<Change
     changes
 }
 
-/// Removes the archives of paths that the stack no longer mounts. A spec that this deploy drops still
-/// counts, because the rights of a deployer are checked against the state `before` it.
+/// Removes the secrets that hold bundled files for paths that the stack no longer mounts. A spec that this
+/// deploy drops still counts, because the rights of a deployer are checked against the state `before` it.
 pub(super) fn remove_unused_archives(
     before: &Snapshot,
     after: &Snapshot,
@@ -383,7 +390,7 @@ pub(super) fn remove_unused_archives(
     changes
 }
 
-/// All secrets or all configs, depending on `kind`.
+/// All secrets if `kind` is the id of any secret, and otherwise all configs.
 fn versions(
     view: &Snapshot,
     kind: ObjectId,

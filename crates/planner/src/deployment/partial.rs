@@ -28,6 +28,7 @@ pub(super) fn check_shared_payloads(
     objects: &[PlannedObject],
 ) -> Result<(), DeployError> {
     let present = services_of(view, &stack.name);
+    // Only services that exist after the deploy have a spec here.
     let staying = objects.iter().filter(|it| it.spec.is_some() && !is_named(stack, &it.name));
     let unnamed = Vec::from_iter(staying.filter_map(|object| present.get(object.name.as_str())));
     for VersionChange { name, after, .. } in versions {
@@ -94,8 +95,10 @@ fn has_unproven_spec(
     if !matches!(state, RolloutState::InProgress | RolloutState::Failed) {
         return false;
     }
+    // The deployment has removed the service.
     let Some(spec) = &entry.spec else { return false };
     let is_changed = entry.before.as_ref().is_some_and(|before| before != spec);
+    // The deployment has only waited for the service, without giving it a new spec.
     if entry.action != DeployAction::Create && !is_changed {
         return false;
     }

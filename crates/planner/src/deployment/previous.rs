@@ -56,14 +56,16 @@ pub(crate) fn before_failure(view: &Snapshot, failed: &Deployment) -> Option<u64
     revision(&all).ok().flatten().map(|it| it.revision)
 }
 
-/// The revision whose restore point undoes a failed release. When releases have failed in a row, the first one
-/// may already have damaged the data. `None` unless `failed` is a failed release with a predecessor.
+/// The revision whose data a user should restore to undo a failed release, which is usually the one before it.
+/// When releases have failed in a row, an earlier one may already have damaged the data, and then it is the
+/// revision before that. `None` unless `failed` is a failed release with a predecessor.
 pub(crate) fn data_before_failure(view: &Snapshot, failed: &Deployment) -> Option<u64> {
     if !is_failed_release(failed) {
         return None;
     }
     let stack = failed.stack();
     let periods = view.volumes().filter(|it| it.stack == stack).filter_map(|it| it.history());
+    // How long all volumes that keep snapshots do so; zero if none does.
     let shortest_history = periods.min().unwrap_or_default();
     let earlier = view.deployments_of(stack).filter(|it| it.revision < failed.revision);
     let mut first_damaging = failed.revision;
@@ -116,8 +118,8 @@ fn specs(deployment: &Deployment) -> BTreeMap<&str, (&DeployedService, &ServiceS
     specs
 }
 
-/// Whether two specs are equal apart from what a rollback would keep: restarts, logins, scaling and rotations
-/// by hand. Also ignores a commit that has given the same image.
+/// Whether two specs are equal apart from what a rollback would keep: forced restarts, registry logins, and
+/// scaling and rotations by hand. The Git commit is ignored too, because two commits may build the same image.
 fn is_same(old: &ServiceSpec, entry: &DeployedService, new: &ServiceSpec) -> bool {
     let mut old = old.clone();
     if entry.keeps_scale {

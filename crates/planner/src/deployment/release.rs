@@ -76,7 +76,8 @@ impl<'v> Release<'v> {
         }
     }
 
-    /// The entry of an unfinished deployment whose spec the service still has, or that removed it.
+    /// The service's entry in the stack's newest deployment, if that hasn't run to its end and its change is
+    /// still in place: the service has the spec that it wrote, or is still removed (`present` is `None`).
     pub(super) fn unfinished(
         &self,
         name: &str,
@@ -145,6 +146,7 @@ impl<'v> Release<'v> {
             } else {
                 entry.before = present.map(|service| proven_spec(self.view, service).clone());
             }
+            // A removal has no rollout to wait for.
             status.state = match entry.action {
                 DeployAction::Remove => RolloutState::Healthy,
                 _ => RolloutState::InProgress,
@@ -153,7 +155,8 @@ impl<'v> Release<'v> {
         self.services.insert(entry.name.clone(), (entry, status));
     }
 
-    /// The entry of the last deployment whose rollback target the new `entry` takes over.
+    /// The service's entry in the last deployment, if a rollback of the new `entry` must return to the spec
+    /// from before that deployment. That is so if its change never completed, or could not be rolled back.
     fn continued(
         &self,
         entry: &DeployedService,
@@ -167,9 +170,12 @@ impl<'v> Release<'v> {
         {
             return Some(unfinished);
         }
-        // A service that a rollback had to leave on its newer image stays marked until its image changes.
+        // The last rollback had to leave the service on its newer image, and this deploy keeps that image.
         let (earlier, status) = self.retained(entry.spec.as_ref()?)?;
-        self.view.can_take(present?.id, earlier.before.as_ref()?).then_some((earlier, status))
+        let service = present?;
+        let target = earlier.before.as_ref()?;
+        // The target is useless if an object that it names is gone, or its port or route is taken.
+        self.view.can_take(service.id, target).then_some((earlier, status))
     }
 
     /// Records a service that stays as it is.
@@ -192,7 +198,8 @@ impl<'v> Release<'v> {
         [&self.objects.changes[..], &self.changes[..]].concat()
     }
 
-    /// The changes with those of their `review`. Also returns the state after them.
+    /// A plan of these changes and of those that their `review` adds, and the state after them. The plan only
+    /// applies if no service of the stack gets another spec in the meantime.
     pub(super) fn plan(&mut self, review: Review) -> (DeployPlan, Snapshot) {
         let mut plan = DeployPlan {
             changes: self.all_changes(),
@@ -210,8 +217,9 @@ impl<'v> Release<'v> {
         (plan, review.after)
     }
 
-    /// The whole plan. It has no deployment if nothing changes and the last one completed. A rollback
-    /// needs none either if the automatic one has done its work.
+    /// Reviews the changes, and returns the whole plan. It adds no deployment if the stack ends up without
+    /// services, or if nothing changes and the last deployment has completed. For a manual rollback that
+    /// changes nothing, it is enough that the last deployment was rolled back automatically.
     pub(crate) fn finish(
         mut self,
         header: Header,
@@ -224,7 +232,8 @@ impl<'v> Release<'v> {
                 self.keep(service);
             }
         }
-        if header.target_revision.is_some() {
+        let is_rollback = header.target_revision.is_some();
+        if is_rollback {
             self.stay_stopped();
         }
         let review = self.review(policy)?;
@@ -232,6 +241,7 @@ impl<'v> Release<'v> {
         declared_volumes::add_to(&mut plan, view, &after);
         self.await_sidecars(&after);
         self.decide_kinds(&after);
+        // So far `plan.objects` only has the changed networks, secrets, configs and volumes.
         let changes_nothing = plan.objects.is_empty() && self.keeps_services();
         for (entry, _) in self.services.values() {
             plan.objects.extend(planned(view, &after, entry));
@@ -239,6 +249,7 @@ impl<'v> Release<'v> {
         plan.data_effects.extend(data_effects::of(view, &after, &plan.objects));
         plan.data_effects.sort();
         plan.data_effects.dedup();
+        // 0 for a deploy, which returns to no revision.
         plan.target_revision = header.target_revision.unwrap_or_default();
         if changes_nothing && self.is_settled(&header) {
             return Ok(plan);
@@ -371,7 +382,9 @@ impl<'v> Release<'v> {
         })
     }
 
-    /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
+    /// Whether the files now declare that a service writes data which the last files didn't, as when a user
+    /// first added the mount by hand. The spec stays the same, but only a deployment records what the files
+    /// declare.
     fn declares_more_writers(&self) -> bool {
         let view = self.view;
         let Some(last) = newest(view, self.stack) else { return false };
@@ -475,6 +488,7 @@ impl<'v> Release<'v> {
             caller,
             provenance: header.provenance,
             is_first,
+            // If volumes keep snapshots, a restore may return to these specs even after they have failed.
             retains_all_specs: retention::history_period(self.view, self.stack).is_some(),
             is_rollback: header.target_revision.is_some(),
             target_revision: header.target_revision.unwrap_or_default(),
@@ -517,6 +531,7 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
     let Some(new) = after.service_by_name(&entry.name) else {
         return old.is_some().then_some(object);
     };
+    // A job counts its runs. Any other service, such as a migration, runs again when its tasks are replaced.
     let is_new_run = match old {
         Some(old) if old.job.is_some() => {
             old.job.map(|job| job.iteration) != new.job.map(|job| job.iteration)

@@ -25,6 +25,7 @@ pub(super) fn link_successors(view: &Snapshot, changes: &mut [Change]) {
             candidates.extend(old.predecessors.iter().copied());
             candidates.push(old.id);
         }
+        // Only a service that still has tasks can serve until the new one is ready.
         let has_tasks = |id: &ServiceId| view.tasks_of_service(id).any(|task| task.wanted());
         let predecessors = candidates.into_iter().filter(has_tasks).collect();
         new.predecessors = predecessors;
@@ -39,7 +40,8 @@ fn succeeds(view: &Snapshot, old: &Service, new: &ServiceSpec) -> bool {
             if existing.path != route.path {
                 continue;
             }
-            // The old tasks would get the requests of all new routes, also of this third service's.
+            // This route belongs to a third service. The old tasks serve all routes of their successor for a
+            // while, so they would get that service's requests.
             if owner.id != old.id {
                 return false;
             }
@@ -54,6 +56,6 @@ fn succeeds(view: &Snapshot, old: &Service, new: &ServiceSpec) -> bool {
         })
     };
     let takes_over = takes_route || old.endpoint.ports.iter().any(is_taken_over);
-    // The old tasks must not serve clients that their own routes refuse.
+    // If the new routes need fewer logins or admit more addresses, the old tasks must not serve them.
     takes_over && !opens_routes(&old.spec, new)
 }

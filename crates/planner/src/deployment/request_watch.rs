@@ -100,6 +100,8 @@ impl Look<'_> {
 
     /// Why the login of the service fails all its requests, if it does.
     fn login_fault(&self) -> Option<String> {
+        // An error means that the routes are closed. Without an auth service, there is nothing that could be
+        // down.
         let auth = match self.view.route_auth(&self.service.spec) {
             Ok(auth) => self.view.service(&auth.service?)?,
             Err(closed) => return Some(closed.with_advice()),
@@ -125,7 +127,8 @@ impl Look<'_> {
     ) -> Result<(), LimitExceeded> {
         let limit = self.limit;
         let now = self.now;
-        // A broken login fails every request, so the counts say nothing about the release.
+        // The route's login is broken and fails every request, so the counts say nothing about the release.
+        // Counting starts over if it recovers during the rollout; after that, the watch gives up.
         if let Some(why) = self.login_fault() {
             watch.counts_from = None;
             if phase == Phase::RolledOut || watch.rolled_out_at.is_some() {
@@ -137,10 +140,12 @@ impl Look<'_> {
         if watch.rolled_out_at.is_none() {
             self.follow_rollout(watch, phase);
         }
+        // Errors can't be blamed on the release yet.
         let Some(counts_from) = watch.counts_from else { return Ok(()) };
         // A manager that has restarted lacks the earlier counts, and watches for the whole time again.
         let from = counts_from.max(self.series.started_at);
         let is_over = watch.rolled_out_at.is_some_and(|at| now.since(at.max(from)) >= limit.watch);
+        // Only the last `limit.watch` of a long rollout counts.
         let recent = self.series.since(self.service, from.max(now.before(limit.watch)));
         let finding = error_rate::judge(limit, watch.baseline, recent);
         let fails_early = finding == Finding::FarWorse && now.since(from) >= MIN_WINDOW;

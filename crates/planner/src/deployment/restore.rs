@@ -64,7 +64,8 @@ fn with_specs(
     let now = builder.now;
     let switched = view.after(&switch.changes)?;
     let plan = plan_specs(&switched, operation.id, restore, builder.ids(), now)?;
-    // Only a user's order lets an older image start on a volume.
+    // An older image may only start on a volume if a user has asked for it, so record the restore's user as the
+    // author of these changes.
     let origin = Origin {
         caller: restore.caller.clone(),
         command: "stack restore".to_owned(),
@@ -76,6 +77,7 @@ fn with_specs(
     switch.changes.extend(plan.changes);
     switch.expect.extend(plan.expect);
     let effect = Effect::of(view, &switch.changes)?;
+    // The user may have lost a right since the restore began. There is no deployment if the specs stay.
     if let Some(deployment) = effect.after.deployment(&deployment_id(operation.id)) {
         check_rollback(&effect, deployment)?;
     }
@@ -116,8 +118,9 @@ pub(crate) fn plan_specs(
     release.finish(header, &ConflictPolicy::default())
 }
 
-/// Orders the image of each service that an automatic rollback has already taken back. Its volumes still
-/// record the newer image, and a restored copy cannot prove that this one wrote nothing.
+/// Records the restore's user as having asked for the current image of each service that an automatic rollback
+/// has already taken back. Its volumes still record the newer image, and a restored copy cannot prove that this
+/// wrote nothing, so nodes would refuse to start the older one.
 fn image_orders(view: &Snapshot, stack: &str) -> Vec<Change> {
     let mut rolled_back = BTreeSet::new();
     for volume in view.volumes() {
@@ -128,7 +131,7 @@ fn image_orders(view: &Snapshot, stack: &str) -> Vec<Change> {
         for record in &volume.images {
             let Some(service) = service_of(view, stack, &record.service) else { continue };
             let image = service.spec.image();
-            // The volume records another image, which was ordered after the service's current one.
+            // The volume last ran another image, which a user chose later than the service's current one.
             if !is_same_image(image, &record.image) && service.order_of(image) < record.order {
                 rolled_back.insert(service.id);
             }
@@ -202,11 +205,13 @@ impl<'v> Moment<'v> {
         let earlier = |name: &str| earlier_spec(view, stack, name, self.spec(name));
         let mut specs = BTreeMap::new();
         for (name, service) in services_of(view, stack) {
+            // The job of `swarm run --like` or `swarm debug` belongs to its client, and is left alone.
             if !service.is_attached() {
                 specs.insert(name.to_owned(), earlier(name));
             }
         }
         let Some(target) = self.target else {
+            // No recorded deployment belongs to the data, which revision 0 stands for.
             return Resolved { revision: 0, specs, undone: Vec::new(), restores_data: true };
         };
         for entry in &target.services {
@@ -219,7 +224,7 @@ impl<'v> Moment<'v> {
         Resolved { revision: target.revision, specs, undone, restores_data: true }
     }
 
-    /// The spec that a service had; `None` if it didn't exist.
+    /// The spec that a service had when the data was saved; `None` if it didn't exist.
     fn spec(&self, name: &str) -> Option<&'v ServiceSpec> {
         let present = service_of(self.view, self.stack, name);
         if let Some(revision) = present.and_then(|it| self.own_update(it)) {
@@ -230,6 +235,7 @@ impl<'v> Moment<'v> {
         let (entry, status) = target.service(name)?;
         let was_rolled_back =
             matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
+        // The deployment's spec wasn't running: it was rolled back, or still waited for a migration.
         if was_rolled_back || self.awaited_migration(entry) {
             return entry.before.as_ref();
         }
@@ -244,6 +250,7 @@ impl<'v> Moment<'v> {
         if target.is_first || target.is_rollback || !is_changed {
             return false;
         }
+        // Follow `depends_on` transitively.
         let mut seen = BTreeSet::new();
         let mut to_visit = vec![entry];
         while let Some(dependent) = to_visit.pop() {
@@ -270,6 +277,7 @@ impl<'v> Moment<'v> {
     /// The service's last change between the target deployment and the data, as by `swarm service update`.
     fn own_update(&self, service: &'v Service) -> Option<&'v Revision> {
         let taken_at = self.taken_at?;
+        // A deployment's `spec_version` is the index of the log entry that wrote it, like a revision's `index`.
         let mut newest_first = service.revisions.iter().rev().filter(|revision| {
             self.target.is_none_or(|target| revision.index > target.meta.spec_version)
                 && self.next.is_none_or(|next| revision.index < next.meta.spec_version)
@@ -283,7 +291,8 @@ impl<'v> Moment<'v> {
         Some(last)
     }
 
-    /// True for the update whose tasks were waiting for this restore point.
+    /// Whether the data is the restore point that was taken for the update `revision`. Such a point is taken
+    /// after the update is written but before its tasks start, so the data belongs to the spec before it.
     fn awaited_point(&self, service: &Service, revision: &Revision, taken_at: Timestamp) -> bool {
         if !self.is_before_release {
             return false;
@@ -340,7 +349,8 @@ impl<'v> Moment<'v> {
         warnings
     }
 
-    /// True if the service may have had another image than that of `spec`, in a revision that it has dropped.
+    /// Whether the service may have run another image than that of `spec` when the data was saved. A service
+    /// stores only some of its revisions, and may have dropped the one of that time.
     fn is_in_doubt(&self, service: &Service, spec: &ServiceSpec) -> bool {
         let Some(taken_at) = self.taken_at else { return false };
         // A rollback starts no job, so its image doesn't matter.
@@ -350,8 +360,10 @@ impl<'v> Moment<'v> {
         let mut revisions = service.revisions.iter();
         let first_after_data =
             revisions.find(|revision| service.meta.wall_time(revision.created_at) > taken_at);
+        // Without a later revision, the current one was in force, and that is never dropped.
         let Some(Revision { number, .. }) = first_after_data else { return false };
-        // The revision that was in force is the one before it, if there was any.
+        // The revision in force was the one before it. There is no doubt if there was none, or it is still
+        // stored.
         if *number <= 1 || service.revision(*number - 1).is_some() {
             return false;
         }
@@ -372,6 +384,7 @@ impl<'v> Moment<'v> {
                 continue;
             }
             let slots = ServiceSlots::of(self.view, job);
+            // The run hasn't completed, and must not continue on the restored data.
             if slots.ready() < slots.desired {
                 status.state = RolloutState::Cancelled;
             }
@@ -399,6 +412,7 @@ impl<'v> Moment<'v> {
         if was_undone {
             return true;
         }
+        // The spec is the same, so the work is only missing if a task ended after the data was saved.
         let mut ended = self.view.tasks_of_service(&job.id).filter(|task| task.ended_by_itself());
         match self.taken_at {
             Some(at) => ended.any(|task| task.meta.wall_time(task.status.applied_at) > at),
@@ -425,7 +439,8 @@ pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> 
         if matches!(point.warning, Some(OperationWarning::NoRestorePoint { .. })) {
             return false;
         }
-        // An older point belongs to an earlier release.
+        // Both are log indexes: of the last release that the point covers, and of this deployment. A smaller
+        // one means that the point belongs to an earlier release.
         point.last >= deployment.meta.spec_version
     };
     is_failed_release(deployment)
@@ -434,7 +449,8 @@ pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> 
         && view.volumes().any(|it| it.stack == deployment.stack() && has_point(it))
 }
 
-/// Whether the service's new image has written to its volume, and that may be more than ordinary work.
+/// Whether the service's new image has written to its volume and may have damaged it: the service is a
+/// database, or may have caused the deployment's failure.
 fn may_have_damaged(
     view: &Snapshot,
     deployment: &Deployment,
@@ -451,7 +467,8 @@ fn may_have_damaged(
     if known_image(view, service.id, &service.spec.task).is_some_and(ImageMetadata::is_database) {
         return true;
     }
-    // What a healthy worker has written belongs to its users. A failure without a service may be this one's.
+    // A service that didn't fail has only written its users' data, which a restore would lose. A failure with
+    // an empty name concerns the whole stack, so it may be this service's.
     let mut causes = deployment.status.failures.iter().filter(|failure| !failure.is_of_rollback);
     causes.any(|failure| failure.service == entry.name || failure.service.is_empty())
 }

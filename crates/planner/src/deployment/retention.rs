@@ -34,8 +34,9 @@ pub fn revisions_in_history<'v>(
     all.split_off(first)
 }
 
-/// The deployments that make room for a new one. The newest completed one stays as a rollback target.
-/// History keeps its oldest ones, so that a flood of deploys only displaces itself.
+/// The deployments to remove when a new one is added. The newest completed one stays as a rollback target, and
+/// so do those that volume snapshots may belong to. If those are too many, the oldest stay, so that a flood of
+/// deploys can't push out the revisions from before it.
 pub(super) fn expired<'v>(
     view: &'v Snapshot,
     stack: &str,

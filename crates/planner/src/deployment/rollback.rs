@@ -90,6 +90,7 @@ pub(super) fn draft_resolved<'v>(
     let Resolved { revision, specs, undone, restores_data } = target;
     let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()), now);
     release.declared = declarations::of_revision(view, stack, revision);
+    // The state in which secrets and configs have their earlier versions.
     let bound = view.after(&release.objects.changes)?;
     let replaced = replaced_services(view, stack, &specs);
     for (name, earlier) in specs {
@@ -109,10 +110,13 @@ pub(super) fn draft_resolved<'v>(
         let mut spec = restored(&bound, &earlier, present)?;
         if let (Some(spec), Some(present)) = (&mut spec, present) {
             keep_tasks(spec, present);
+            // The spec alone would start no task, but a dependency with `restart: true` gets new tasks, or an
+            // old task has exited while it waited for a dependency.
             if restarts_with(view, present, spec, &replaced) || has_died_waiting(view, present) {
                 spec.task.force_update = present.spec.task.force_update.saturating_add(1);
             }
         }
+        // If a node has refused to start this image on its volume, a manual rollback to it counts as consent.
         let image_order = match (present, &spec) {
             (Some(present), Some(spec)) => order_again(view, present, spec),
             _ => None,
@@ -131,6 +135,7 @@ pub(super) fn draft_resolved<'v>(
             release.objects.warnings.extend(unrecorded_return_warning(view, present, spec));
         }
         release.changes.extend(image_order);
+        // A failed rollback is not rolled back, hence `Continue`. `record` fills in the placeholders.
         let entry = DeployedService {
             name,
             action,
@@ -166,6 +171,7 @@ fn replaced_services(
         if present.kind == ServiceKind::OneShot {
             continue;
         }
+        // The spec whose number of replicas the service has after the rollback.
         let scaled = if earlier.keeps_scale { &present.spec } else { spec };
         if keeps_replicas(present, scaled) && !is_same_release(present, spec) {
             replaced.insert(name.clone());
@@ -235,6 +241,8 @@ impl Resolved {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
         let deployment = match target {
             RollbackTarget::Specs(specs, undone) => {
+                // The specs are from before a deploy by single calls, so they have no revision, which 0 stands
+                // for.
                 return Ok(Self { revision: 0, specs, undone, restores_data: false });
             }
             RollbackTarget::Previous => previous::revision(&all)?,
@@ -250,7 +258,9 @@ impl Resolved {
             if last.is_first {
                 return Err(NoTarget::FirstDeploy);
             }
-            // The stack is older than its recorded deployments.
+            // No earlier deployment has completed, but the services existed before the last one, as after
+            // `docker stack deploy`. Undo what that one changed. Those specs have no revision, which 0 stands
+            // for.
             let changed = last.services.iter().filter(|it| it.action != DeployAction::Keep);
             let specs = changed.map(|it| earlier(&it.name, it.before.as_ref())).collect();
             return Ok(Self {
@@ -273,7 +283,8 @@ impl Resolved {
     }
 }
 
-/// The return of a service to `spec`.
+/// The state to which a service returns: `spec`, and whether it keeps its current number of replicas because a
+/// user has scaled it since the last deployment.
 pub(super) fn earlier_spec(
     view: &Snapshot,
     stack: &str,
@@ -341,7 +352,8 @@ fn is_one_shot(
     earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
 }
 
-/// Leaves a job in place, and cancels a run that an unfinished deployment has ordered. Returns a warning.
+/// Leaves a job in place, and cancels a run that an unfinished deployment has started. Returns a warning unless
+/// the job's spec is the `earlier` one anyway.
 fn leave(
     release: &mut Release<'_>,
     job: &Service,
@@ -384,7 +396,8 @@ fn stays_removed(job: &str) -> Notice {
     })
 }
 
-/// The earlier spec, with the present secrets, configs and credentials.
+/// The earlier spec, with the current secrets, configs and credentials; `None` if the service didn't exist.
+/// `bound` is the state in which the rollback has given secrets and configs their earlier versions.
 fn restored(
     bound: &Snapshot,
     earlier: &EarlierSpec,
@@ -407,7 +420,8 @@ fn restored(
     Ok(Some(with_current_login(spec, present)))
 }
 
-/// The earlier credentials may have expired, so `spec` keeps them only if its repository differs.
+/// `spec` with the registry login of `present`, because its own may have expired. It keeps its own if `present`
+/// has none, or has an image from another repository.
 pub(super) fn with_current_login(spec: ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
     let mut renewed = spec.clone();
     if let TaskRuntime::Container(container) = &mut renewed.task.runtime {
@@ -417,7 +431,8 @@ pub(super) fn with_current_login(spec: ServiceSpec, present: &ServiceSpec) -> Se
     if renewed.has_login() { renewed } else { spec }
 }
 
-/// Avoids replacing running tasks that differ from `spec` only by a forced restart.
+/// Sets the restart counter (`force_update`) of `spec` to that of the running tasks, if they differ in nothing
+/// else. Otherwise the rollback would replace them for nothing.
 fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
     if is_same_release(present, spec) {
         spec.task.force_update = present.spec.task.force_update;
@@ -435,8 +450,9 @@ fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
     }
 }
 
-/// Creates, updates or removes a service. The status of a rollback selects the service's rollback
-/// settings, and keeps its tasks from waiting for a migration.
+/// The changes that create, update or remove (`spec` is `None`) a service. Unless it is a job, it gets the
+/// update status `RollbackStarted`: that selects its rollback settings, and keeps its tasks from waiting for a
+/// migration.
 fn write(
     view: &Snapshot,
     spec: Option<ServiceSpec>,

@@ -26,7 +26,8 @@ pub(super) fn displaced<'d>(
     let pruned = deployment.services.iter().filter(|entry| entry.action == DeployAction::Remove);
     let mut pruned_specs = pruned.filter_map(|entry| entry.before.as_ref());
     pruned_specs.find(|earlier| {
-        // The rollback of a rename removes the service, so it can't wait to learn whether a task wrote.
+        // A running task counts even before it is known to have written: the rollback of a rename removes its
+        // service, and so can't wait to find out.
         runs_on_volume_of(view, service, earlier) || blocks_return(view, service, earlier).is_some()
     })
 }

@@ -76,6 +76,7 @@ pub fn start_stack(
     let mut plan = RunStatePlan::default();
     for service in members(view, stack)?.into_iter().filter(|it| it.is_stopped()) {
         let is_server = service.job.is_none() && service.kind != ServiceKind::OneShot;
+        // Its restart policy has given up, so only a forced restart gives it tasks again.
         if is_server && is_revival(view, service, &service.spec, now) {
             let mut spec = Box::new(service.spec.clone());
             spec.task.force_update = spec.task.force_update.saturating_add(1);
@@ -89,6 +90,8 @@ pub fn start_stack(
         stack: stack.to_owned(),
         reason: Box::new(refusal),
     })?;
+    // A plain container or a job of `swarm run --like` may be writing to the data of a stopped service. A
+    // second instance of the same program is refused, and any other gets a warning.
     for writer in beside_repairs(&effect, &effect.after) {
         if writer.is_same_program {
             return Err(RunStateBlocker::Writers {

@@ -30,8 +30,8 @@ pub struct Rotation<I> {
     pub changes: Vec<Change>,
 }
 
-/// Decides how the `wanted` name leads to the wanted data. `all` are the secrets, or the configs. `None` if
-/// none of them has the name.
+/// Plans the renames after which the name in `wanted` refers to the version with the wanted data. `all` are the
+/// secrets, or the configs. `None` if none of them has the name.
 #[must_use]
 pub fn rotation<I: Copy + PartialEq>(
     wanted: &Annotations,
@@ -53,7 +53,7 @@ pub fn rotation<I: Copy + PartialEq>(
     Some(Rotation { next, changes })
 }
 
-/// Name and labels of a version that loses its name.
+/// The name and labels of a version that loses its name. It becomes `NAME.vN`, with the next free number.
 pub(crate) fn older<I>(present: &Annotations, all: &[Version<'_, I>]) -> Annotations {
     let versions = all.iter().filter(|it| it.annotations.version_of() == Some(&present.name));
     let number = |it: &Version<'_, I>| it.annotations.name.rsplit_once(".v")?.1.parse::<u32>().ok();

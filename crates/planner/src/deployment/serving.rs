@@ -9,8 +9,9 @@ use super::service_of;
 use crate::facts::slots::ServiceSlots;
 use crate::route_statuses;
 
-/// The release is pending until each slot of the changed servers has a ready new task, and their routes lack
-/// nothing. It stays so if it changes no server with tasks. `now` decides whether certificates are valid.
+/// How far the deployment's new tasks are from serving clients. It is `Pending` until each slot of the changed
+/// servers has a ready new task and their routes wait for nothing, and stays so if no server with tasks
+/// changes. `now` decides whether certificates are valid.
 #[must_use]
 pub fn release_stage(view: &Snapshot, deployment: &Deployment, now: Timestamp) -> ReleaseStage {
     if !matches!(deployment.status.state, DeploymentState::Running | DeploymentState::Completed) {
@@ -41,6 +42,7 @@ pub fn release_stage(view: &Snapshot, deployment: &Deployment, now: Timestamp) -
         if tasks.iter().all(|task| task.fails_readiness()) {
             return ReleaseStage::Pending;
         }
+        // Without a check, it is only known that the process has started.
         if !tasks.iter().all(|task| is_checked(task)) {
             stage = ReleaseStage::Started;
         }

@@ -54,6 +54,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         offers_data_rollback: offers_data_rollback(view, deployment),
         drifted_services: drifted_services(view, deployment),
         stopped_services: stopped_services(view, deployment),
+        // Only the listing of a stack's deployments fills this in.
         lost_images: Vec::new(),
     }
 }
@@ -76,6 +77,7 @@ pub(super) fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<
     let mut unmatched = services_of(view, deployment.stack());
     let mut drifted = Vec::new();
     for entry in &deployment.services {
+        // The deployment has removed this service.
         let Some(spec) = &entry.spec else { continue };
         let present = unmatched.remove(entry.name.as_str());
         let is_unchanged = present.is_some_and(|service| is_same_release(service, spec));

@@ -17,8 +17,8 @@ use crate::orchestrate::dependencies::unmet_dependency;
 use crate::plan::disruption::Outlook;
 
 impl<'v> Step<'v> {
-    /// Fails the services that are left if there was no progress for too long. The pauses that an update
-    /// makes by its settings do not count, and tasks get the time to outlive those that crashed.
+    /// Fails the pending services if there was no progress for too long. The deadline is extended by the
+    /// update's own pauses between batches, and never ends while running tasks are only being monitored.
     pub(super) fn check_deadline(&mut self) {
         if self.progress > self.status.progress {
             self.status.progress = self.progress;
@@ -45,13 +45,15 @@ impl<'v> Step<'v> {
         configs.map(|it| it.delay.saturating_add(it.monitor)).max().unwrap_or(Duration::ZERO)
     }
 
-    /// Removes the services to blame from `pending`, after `limit` has passed without progress.
+    /// Removes the services to blame from `pending`, and returns them. There has been no progress from `since`
+    /// for at least `limit`.
     fn take_overdue(&mut self, since: ClusterTime, limit: Duration) -> Vec<(usize, &'v Service)> {
         let view = self.view;
         let now = self.now;
         let mut late = Vec::new();
         let mut in_time = Vec::new();
         for (position, service) in std::mem::take(&mut self.pending) {
+            // A service's own time only starts when its old tasks have used their grace period.
             let start = since.max(self.status.services[position].drained_at);
             let own_deadline = start.after(limit.saturating_add(self.granted_time(service)));
             if own_deadline > now {
@@ -61,7 +63,8 @@ impl<'v> Step<'v> {
                 late.push((position, service));
             }
         }
-        // A long backup of a member fails neither its service nor the dependent services.
+        // The disruption budget holds an update back while a replica's volume is being copied, as for a backup.
+        // However long that takes, it fails neither that service nor those that depend on it.
         let waits_for_copy = |service: &Service| {
             blocked_update(view, service, now).is_some_and(|over| over.outlook == Outlook::Copying)
         };
@@ -102,8 +105,8 @@ impl<'v> Step<'v> {
         health.slots.granted_start_time().saturating_add(restart_delays)
     }
 
-    /// The drain of a service that this deployment has removed. It may hold the volume or the port that a
-    /// task without a node needs.
+    /// The drain of a service that this deployment has removed, if the service of `health` has a task without a
+    /// node. The draining task may hold the volume or the port that it needs.
     pub(super) fn pruned_drain(&self, health: &Health<'v>) -> Option<Drain<'v>> {
         let view = self.view;
         // A rollback removes the services that the deployment had created.

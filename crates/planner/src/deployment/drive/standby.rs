@@ -15,10 +15,11 @@ use crate::volumes::standby::stacks_of;
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 impl Step<'_> {
-    /// For a release that is otherwise complete: whether it waits for a round. When it gives up, it
-    /// records the volumes that lag.
+    /// Whether a release that is otherwise complete still waits for its volumes' standby copies to get the work
+    /// of its last job. When it gives up, it records the volumes that lag.
     pub(super) fn awaits_rounds(&mut self) -> bool {
         let view = self.view;
+        // A drill, the isolated cluster that tests a backup, starts no standby rounds.
         if view.is_drill() {
             return false;
         }

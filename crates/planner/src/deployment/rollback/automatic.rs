@@ -73,6 +73,8 @@ impl Rollback<'_> {
     ) -> Result<RolloutState, DeployError> {
         let view = self.release.view;
         let present = service_of(view, self.release.stack, &entry.name);
+        // The release has renamed a service, and the new one has used its volume with another image. The old
+        // one can't return to that data, so the whole rollback is refused.
         if let Some(pruned) = present.and_then(|it| displaced(view, self.deployment, it)) {
             return Err(volume_taken_over(pruned, &entry.name));
         }
@@ -106,7 +108,7 @@ impl Rollback<'_> {
         if present.is_some() && entry.before.is_none() {
             self.notices.push(stays_behind(&entry.name));
         }
-        // A service that is not awaited counts as healthy while it runs.
+        // `Healthy` doesn't prove completion: a one-shot that nothing waits for is also healthy while it runs.
         let runs =
             present.is_some_and(|job| ServiceSlots::of(self.release.view, job).serving() > 0);
         let has_completed = state == RolloutState::Healthy && !runs;
@@ -128,11 +130,14 @@ impl Rollback<'_> {
             self.release.changes.extend(write(view, None, present, Some(&cause), ids, self.now));
             return Ok(RolloutState::RolledBack);
         };
+        // An old task has exited while it waited for a dependency, and the earlier spec alone wouldn't replace
+        // it.
         if let Some(present) = present
             && has_died_waiting(view, present)
         {
             spec.task.force_update = present.spec.task.force_update.saturating_add(1);
         }
+        // After a rename, another service has changed this one's volume with another image.
         if let Some(successor) = successor(view, present, &spec) {
             return Err(volume_taken_over(&spec, successor));
         }
@@ -152,6 +157,7 @@ impl Rollback<'_> {
         let effect = Effect::of(view, &self.release.all_changes())?;
         check_rollback(&effect, self.deployment)?;
         let review = conflicts::review(&effect, &ConflictPolicy::default())?;
+        // Only an undeclared writer or an opened route stops the rollback. Other conflicts become warnings.
         if let Some(conflicts::Conflict { object, reason }) = review.hazard {
             return Err(DeployError::conflict(object, reason));
         }
