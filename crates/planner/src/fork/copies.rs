@@ -50,6 +50,7 @@ pub(super) fn check(
     let mut copies = Vec::new();
     for state in &request.states {
         let name = names.in_fork(&state.volume);
+        // Another copy of this fork, a volume of the cluster or a local volume on a node may have the name.
         let is_taken = copies.contains(&name)
             || view.volume_by_name(&name).is_some()
             || view.nodes_reporting(&name).next().is_some();
@@ -61,8 +62,8 @@ pub(super) fn check(
     Ok(copies)
 }
 
-/// The kind and name of any object that the stack has. A fork must begin without one:
-/// a service would have run without isolation, and other stacks may use a volume or a network.
+/// The kind and name of a service, volume or network of the stack; `None` if it has none. A fork must start empty:
+/// an existing service would have run without isolation, and other stacks may use an existing volume or network.
 fn first_object(view: &Snapshot, stack: &str) -> Option<String> {
     if let Some(service) = view.services_in(stack).next() {
         return Some(format!("service {}", service.spec.annotations.name));
@@ -92,6 +93,7 @@ pub(crate) fn start(
     }
     let restore = RestoreRequest {
         id: ids.draw(),
+        // The snapshots belong to the source stack, not to the fork.
         owner: request.fork.source.clone(),
         force: false,
         by_deployer: !caller.is_admin(),
@@ -117,6 +119,7 @@ fn new_volume(
         labels.insert(SHARED_LABEL.to_owned(), true.to_string());
     }
     Volume {
+        // Slots are counted from 1.
         slot: original.map_or(1, |it| it.slot),
         anonymous_path: original.map(|it| it.anonymous_path.clone()).unwrap_or_default(),
         ..blank_volume(id, Annotations::of(Kind::Volume, name, labels), stack)

@@ -38,6 +38,7 @@ pub(crate) fn rewrite_stack(
     stack: &mut StackSpec,
 ) -> Result<Notices, ForkRefusal> {
     let requested = stack.data_from.as_ref().map(|it| &it.fork);
+    // The first deploy asks for the fork with `--data-from`. Later deploys find it in the state.
     let Some(fork) = requested.or_else(|| view.fork_of(&stack.name)).cloned() else {
         for service in &stack.services {
             refuse_fork_label(&service.spec)?;
@@ -53,7 +54,8 @@ pub(crate) fn rewrite_stack(
     for network in &mut stack.networks {
         rewrite.network(network);
     }
-    // A fixed address needs the subnet that the files name.
+    // The source already uses the subnets in the files, so they are dropped, unless a service has a fixed address
+    // that needs them.
     if !stack.services.iter().any(|service| service.spec.task.has_fixed_address()) {
         for network in &mut stack.networks {
             rewrite.subnet(network);
@@ -162,7 +164,8 @@ impl<'a> Rewrite<'a> {
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
         container.labels.retain(|key, _| !claims_name(key));
         for mount in &mut container.mounts {
-            // A volume with options keeps its name for the refusal that follows.
+            // A volume with driver options, as for NFS, has no copy. It is refused later, and keeps its name so
+            // that the user recognizes it in the error.
             if mount.kind == MountKind::Volume && !is_unmanaged(mount) {
                 self.mount(mount, &name_in_source)?;
             }
@@ -183,7 +186,8 @@ impl<'a> Rewrite<'a> {
         }
         let requested = mount.source.replace(SERVICE_NAME, service);
         let in_fork = self.names.in_fork(&requested);
-        // The name is fixed or external, so it isn't derived from the stack's name.
+        // The files name a fixed or external volume, not one derived from the fork's name. Such a volume is meant
+        // to have data already, so the fork must not start with an empty one.
         let needs_copy = in_fork != requested || self.external_volumes.contains(&requested);
         if needs_copy && !self.has_copy(&in_fork) {
             return Err(ForkRefusal::NoCopy {

@@ -96,8 +96,8 @@ impl Payloads<'_> {
         }
     }
 
-    /// The name to use for an object that the files don't define. A copy is added to `defined`, so that it
-    /// is removed with the fork.
+    /// The name to use for an external secret or config, which the files refer to as `written`. If the fork gets a
+    /// copy, that is added to `defined`, so that it is removed with the fork.
     fn external<S: PayloadSpec>(
         &mut self,
         stored: &[Version<'_, S>],
@@ -109,12 +109,13 @@ impl Payloads<'_> {
             let annotations = existing.spec.annotations();
             // The fork has its object already, from an earlier deploy or from a user.
             if annotations.stack() == self.names.fork {
+                // Keep an earlier copy in `defined`, but not an object that is meant to outlive the stack.
                 if !annotations.fields.outlives_stack {
                     defined.push(existing.spec.clone());
                 }
                 return name_in_fork;
             }
-            // The files name exactly this object.
+            // The name only looks like one of the fork's: the files refer to an object outside the fork.
             if name_in_fork == written {
                 return name_in_fork;
             }
@@ -122,9 +123,11 @@ impl Payloads<'_> {
         let original = self.names.in_source(written);
         // There is nothing to copy, so the reference stays as it is.
         let Some(current) = holder(stored, &original) else { return written.to_owned() };
+        // A database expects the password from the time of its snapshot. If that version is gone, the current one
+        // is the best guess.
         let version = self.version_of_data(stored, &original).unwrap_or(current);
-        // Only an object of the source that the caller may read is copied. The check of the write refuses a
-        // reference to one that the caller may not read.
+        // Only the source's own objects are copied, and only if the caller may read them. Otherwise the fork refers
+        // to the original, and admission later refuses that if the caller may not use it.
         let may_copy = version.object.stack() == self.names.source && self.may_read(version);
         if !may_copy {
             self.warn_if_other_value(stored, &original, current.spec);
@@ -148,7 +151,8 @@ impl Payloads<'_> {
         copy
     }
 
-    /// The version that had the name at the time of the data; `None` if it is gone.
+    /// The version that had the name when the copied data was saved. `None` if that version has been removed, or if
+    /// the fork already exists, so that this deploy copies no data.
     fn version_of_data<'s, 'v, S: PayloadSpec>(
         &self,
         stored: &'s [Version<'v, S>],
@@ -161,15 +165,16 @@ impl Payloads<'_> {
         old_enough.max_by_key(|it| (it.spec.annotations().name == name, it.created_at))
     }
 
-    /// Warns if a new fork gets another secret than its data had. That tells the caller whether a guess is
-    /// right, so it needs the right to read the secret.
+    /// Warns if a new fork gets the value `used`, although the secret `original` had another value when the data
+    /// was saved. The warning would let a caller test guesses of a password, so only one who may read the secret
+    /// gets it.
     fn warn_if_other_value<S: PayloadSpec>(
         &mut self,
         stored: &[Version<'_, S>],
         original: &str,
         used: &S,
     ) {
-        // The fork exists already.
+        // The fork exists already, so this deploy copies no data.
         if self.taken_at.is_none() {
             return;
         }

@@ -59,6 +59,7 @@ pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
     });
     let mut all = Vec::<Problem>::new();
     for problem in nodes.iter().filter_map(|(node, rounds)| problem(view, *node, rounds)) {
+        // Both ends of a group's rounds yield a problem with the same key.
         let is_listed = all.iter().any(|listed| listed.key == problem.key);
         if !is_listed {
             all.push(problem);
@@ -71,11 +72,13 @@ pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
 fn rounds_by_node(view: &Snapshot) -> BTreeMap<NodeId, Vec<Rounds<'_>>> {
     let mut labeled =
         Vec::from_iter(view.volumes().filter_map(|it| Some((it.policy().standby?, &**it))));
-    // The volume with the shortest interval stands for its group.
+    // A round copies a whole group of volumes, so each group is counted once: under its volume with the shortest
+    // interval.
     labeled.sort_by_key(|(interval, _)| *interval);
     let mut covered = BTreeSet::new();
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
     for (interval, volume) in labeled {
+        // Skip a volume that has had too few rounds to time, or has no standby copy.
         let Some(time) = usual_round_time(volume) else { continue };
         let Some(standby) = &volume.activity.standby else { continue };
         if covered.contains(&volume.id) {
@@ -103,6 +106,7 @@ fn problem(view: &Snapshot, node: NodeId, all: &[Rounds<'_>]) -> Option<Problem>
     }
     let Rounds { volume, interval, time } = *all.iter().max_by_key(|it| it.percent())?;
     let name = volume.name();
+    // The text shows the time rounded up to tenths of a second.
     let tenths = u32::try_from(time.as_millis().div_ceil(100)).unwrap_or(u32::MAX);
     let text = format!(
         "standby rounds keep {} busy for {percent}% of the time: a round of volume {name} takes {}, and \
@@ -111,7 +115,8 @@ fn problem(view: &Snapshot, node: NodeId, all: &[Rounds<'_>]) -> Option<Problem>
         format_duration(Duration::from_millis(100) * tenths),
         format_duration(interval)
     );
-    // The node's groups share the time.
+    // Suggest an interval at which all of the node's groups together take one part in `SUGGESTED_PARTS` of its
+    // time, assuming that each is as slow as this one.
     let groups = u32::try_from(all.len()).unwrap_or(u32::MAX);
     let needed = time.saturating_mul(SUGGESTED_PARTS).saturating_mul(groups).max(interval);
     let longer = interval_above(needed);

@@ -56,6 +56,7 @@ pub(super) fn link(
         let node_key = nodes::key(node.id);
         // The node is back, so the list needs a problem that says that its services are recovering.
         if !causes.listed.contains_key(&node_key) {
+            // A service that is no longer restarted won't recover, so its problem stands alone.
             if has_given_up(view, service, observed.now) {
                 continue;
             }
@@ -95,11 +96,14 @@ pub(super) fn recent_switch(volume: &Volume, now: ClusterTime) -> Option<Cluster
 
 /// Whether the symptom began late enough to be an effect of `cause`.
 fn may_follow(symptom: &Problem, cause: &Problem) -> bool {
-    // Only a failed run is listed until the next one, and so may be much older than the other problem.
+    // Other symptoms describe the present. A job's failed run stays listed until its next run, so it may be much
+    // older than `cause`.
     if symptom.kind != ProblemKind::JobFailed {
         return true;
     }
+    // A cause without a start time may have begun at any time.
     let Some(cause_since) = cause.since else { return true };
+    // A node may have been dead for a while before its problem was listed.
     symptom.since.is_some_and(|since| since >= cause_since.before(DETECTION_TIME))
 }
 
@@ -135,7 +139,8 @@ impl<'v> Causes<'v> {
     /// The problems of the service's volumes, host and readiness that would explain a symptom of this kind.
     fn own_problems(&self, service: &'v Service, kind: ProblemKind) -> Vec<&Problem> {
         let mut own: Vec<&Problem> = Vec::new();
-        // A member that fails doesn't use the volumes of the other members.
+        // Members, such as the replicas of a database cluster, each have their own volume. So the problem of one
+        // volume doesn't explain the failure of another member.
         if !service.spec.has_members() {
             let keys = self.volumes_of(service).map(|status| volumes::key(&status.volume));
             own.extend(keys.filter_map(|key| self.listed.get(&key)));
@@ -179,10 +184,11 @@ impl<'v> Causes<'v> {
         self.view.tasks_of_service(&service.id).any(|it| it.wanted() && it.node.is_none())
     }
 
-    /// The problem that keeps the service from serving `dependent`.
+    /// The listed problem that keeps `service` from serving `dependent`, which needs it; `None` if it serves well
+    /// enough.
     fn outage(&self, service: &Service, dependent: &Service) -> Option<&Problem> {
         let name = &service.spec.annotations.name;
-        // A sidecar needs the task in its own slot.
+        // A sidecar needs the task in its own slot, so healthy tasks in other slots don't help it.
         let is_sidecar = dependent.spec.task.is_sidecar_of(name);
         if let Some(problem) = self.listed.get(&service_key(name)) {
             // A task in a crash loop serves now and then, which is not enough.
@@ -194,6 +200,7 @@ impl<'v> Causes<'v> {
                 return Some(problem);
             }
         }
+        // Its tasks may be healthy and still refuse connections.
         self.readiness(service)
     }
 
@@ -229,7 +236,8 @@ impl<'v> Causes<'v> {
         suitable().next().map(|node| nodes::key(node.id))
     }
 
-    /// The key of the full disk, or of the broken pool, under the service's last failing task.
+    /// The problem key of a full disk or a broken pool under a failing task of the service. Only one task is
+    /// checked: the newest failing one in the highest slot.
     fn full_storage(&self, service: &Service) -> Option<String> {
         let view = self.view;
         let tasks = view.tasks_of_service(&service.id);
@@ -265,6 +273,8 @@ impl<'v> Causes<'v> {
         }
         let losses = suspects.into_iter().flat_map(|suspect| self.recent_losses(suspect));
         let explaining = losses.filter(|loss| {
+            // An update after the loss is the likelier cause. A job's `updated_at` also moves with each run, so it
+            // says nothing.
             let has_changed_since = service.job.is_none() && service.meta.updated_at > loss.at;
             !has_changed_since && !self.began_before(symptom, loss.at)
         });
@@ -314,6 +324,7 @@ impl<'v> Causes<'v> {
         node: &Node,
     ) -> Option<ClusterTime> {
         let now = self.observed.now;
+        // The leader has declared the node down, or the node has announced that its host shuts down.
         let lost_at = node.status.down_at.or(node.status.stopped_at)?;
         // The task had ended before the outage.
         if !ran_until(task, lost_at) {
@@ -350,6 +361,7 @@ fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
     let mut release_by_service = paused_updates(view, all);
     let mut superseded = BTreeSet::new();
     for (service, deployment) in broken_deployments(view, all) {
+        // A failed deployment takes the place of the service's paused update.
         if let Some(earlier) = release_by_service.insert(service, deployment) {
             superseded.insert(earlier);
         }
@@ -371,7 +383,7 @@ fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
         }
         problem.cause = None;
         let Some(release) = release_by_service.get(&problem.key) else { continue };
-        // The service kept working for long after the release had failed.
+        // The problem began long after the release had failed, so it is not an effect of the release.
         if let Some(failed_at) = since_by_key.get(release).copied().flatten()
             && problem.since.is_some_and(|since| since > failed_at.after(RELEASE_TIME))
         {
@@ -401,6 +413,7 @@ fn paused_updates(view: &Snapshot, all: &[Problem]) -> BTreeMap<String, String> 
 fn broken_deployments(view: &Snapshot, all: &[Problem]) -> Vec<(String, String)> {
     let mut broken = Vec::new();
     for problem in all {
+        // A failed deployment is only a warning if it was rolled back, or if the failed service works again.
         if problem.kind != ProblemKind::DeploymentFailed || problem.severity != Severity::Fault {
             continue;
         }
@@ -420,6 +433,7 @@ fn failed_services<'v>(view: &Snapshot, deployment: &'v Deployment) -> Vec<&'v s
         let name = failure.service.as_str();
         let Some(service) = view.service_by_name(name) else { continue };
         let Some(current) = service.current_revision() else { continue };
+        // Look at the revision that began the last rollout, because later ones have replaced no task.
         let Some(rollout) = service.revision(current.rollout) else { continue };
         // A revision that the managers wrote has no author.
         let is_by_managers = rollout.author.is_empty();
@@ -455,8 +469,8 @@ fn follow_chains(all: &mut [Problem]) {
     }
 }
 
-/// An effect keeps its advice only if it needs an action of its own, and no other problem of its incident
-/// names that action.
+/// Clears the advice of each effect, unless the user must do something besides fixing the root cause. Advice that
+/// another problem with the same root already gives is cleared too.
 fn drop_needless_advice(statuses: &[VolumeStatus], all: &mut [Problem]) {
     let mut roots = BTreeMap::new();
     for root in all.iter().filter(|problem| problem.cause.is_none()) {
@@ -484,7 +498,7 @@ fn needs_own_action(effect: &Problem, root: &Problem, statuses: &[VolumeStatus])
     if is_symptom(effect.kind) {
         return false;
     }
-    // Only the advice of a node's problem stands in for that of other effects.
+    // Getting a node back also fixes most of its effects. No other root's advice goes that far.
     if root.kind.subject() != Subject::Node {
         return true;
     }
@@ -495,7 +509,8 @@ fn needs_own_action(effect: &Problem, root: &Problem, statuses: &[VolumeStatus])
             volume().is_some_and(|status| status.state != VolumeState::Unavailable)
         }
         ProblemKind::VolumeUnavailable | ProblemKind::Failover => true,
-        // A volume on another node can be saved meanwhile, and the node's return repairs no damage.
+        // Backups resume when the node returns. But a volume on another node can be backed up before that, and a
+        // damaged backup needs a repair in any case.
         ProblemKind::Backup => volume().is_some_and(|status| {
             let is_damaged = !status.volume.activity.damaged_snapshot.is_empty();
             status.node != root.node || is_damaged

@@ -65,6 +65,7 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
     let (severity, since, why) = match &certificate.issued {
         None => {
             let since = certificate.meta.wall_created_at();
+            // The first order is still under way. After an error, it only gets time for one quick retry.
             let timeout = if cause.is_some() { FIRST_RETRY } else { ORDER_TIMEOUT };
             if now.since(since) < timeout {
                 return None;
@@ -77,6 +78,8 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
         Some(issued) => {
             let left = issued.not_after.since(now);
             let renewal_window = issued.not_after.since(issued.renew_at());
+            // A short-lived certificate is always close to expiry, so wait until half of its time for renewal has
+            // passed.
             let notice = NOTICE.min(renewal_window / 2);
             // No renewal has failed, and there is still time for one.
             if cause.is_none() && left > notice {

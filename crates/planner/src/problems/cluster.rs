@@ -67,6 +67,7 @@ fn quorum_at_risk(observed: &Observations) -> Option<Problem> {
 
 /// A warning while the cluster's clock is well ahead of the wall clock.
 fn clock(observed: &Observations) -> Option<Problem> {
+    // The cluster's clock never goes back. It runs 10 % slower instead, so catching up takes ten times its lead.
     let ahead = observed.clock_ahead;
     let whole = |time: Duration| format_duration(Duration::from_secs(time.as_secs()));
     (ahead > MAX_CLOCK_AHEAD).then(|| {

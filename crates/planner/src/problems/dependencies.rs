@@ -16,6 +16,8 @@ pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
     by_hand.filter_map(|it| problem(view, it)).collect()
 }
 
+/// A warning if a running service depends on `service`, which has 0 replicas. It names the first such service by
+/// name.
 fn problem(view: &Snapshot, service: &Service) -> Option<Problem> {
     let name = &service.spec.annotations.name;
     let dependents = view.followers(name).filter(|it| is_server_that_needs(it, name));
@@ -45,6 +47,7 @@ fn is_server_that_needs(service: &Service, name: &str) -> bool {
 fn is_off_in_files(view: &Snapshot, service: &Service) -> bool {
     let annotations = &service.spec.annotations;
     let deployments = view.deployments_of(annotations.stack());
+    // The deployments are sorted oldest first. An entry has `keeps_scale` if its files name no number of replicas.
     let mut last_scaled_spec = None;
     for deployment in deployments {
         if let Some((entry, _)) = deployment.service(&annotations.name)

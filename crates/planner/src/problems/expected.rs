@@ -28,8 +28,8 @@ const PAUSE_TIME: Duration = Duration::from_secs(300);
 /// Normal time after that pause until health checks and requests succeed again.
 const RESUME_TIME: Duration = Duration::from_secs(60);
 
-/// Whether the second node has just joined, so that a third may follow. Later joins don't count, because they
-/// would end warnings that return.
+/// Whether the second node has just joined, so that a third may follow. Later joins don't count: each would hide a
+/// warning for a while, and the warning would then alert again.
 pub(super) fn has_just_grown(view: &Snapshot, now: ClusterTime) -> bool {
     let mut joins = Vec::from_iter(view.nodes().filter_map(|node| node.status.activated_at));
     joins.sort_unstable();
@@ -65,6 +65,8 @@ pub(super) fn is_blocker(
     let round = volume.activity.standby_round.as_ref();
     let is_copying = round.is_some_and(|round| now.since(round.started_at) < SETUP_TIME);
     match blocker {
+        // No complete standby copy exists yet. That is normal while a round is copying, while the first round waits
+        // for healthy tasks, and while a command holds up the rounds.
         FailoverFault::NoStandbyYet | FailoverFault::GroupChanged { .. } => {
             is_copying
                 || first_round_delayed_until(view, volume, now).is_some()
@@ -75,7 +77,8 @@ pub(super) fn is_blocker(
     }
 }
 
-/// Whether a command replaces a copy in the volume's group, which holds up its rounds, or has just done so.
+/// Whether a command such as a move or a restore is replacing the data of a volume in this one's group, or has just
+/// done so. Standby rounds wait meanwhile. A command that exceeds [`SETUP_TIME`] no longer counts.
 fn is_replaced(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
     VolumeGroup::of(view, volume).volumes.iter().any(|member| {
         let mut running = member.operations().filter(|it| is_planned_switch(it.kind));
@@ -113,7 +116,8 @@ fn paused_at(volume: &Volume, now: ClusterTime) -> Option<ClusterTime> {
     is_normal.then_some(pause.start)
 }
 
-/// Removes the symptoms of services that a command has interrupted, or whose database it has stopped.
+/// Removes the problems of services that fail only because a command has stopped their tasks, or those of their
+/// database, for a normal time.
 pub(super) fn drop_symptoms(
     view: &Snapshot,
     observed: &Observations,
@@ -132,7 +136,7 @@ pub(super) fn drop_symptoms(
             failed_stacks.insert(problem.stack.clone());
         }
     }
-    // The effects of a failed command are listed at once.
+    // In a stack whose deployment or update has failed, nothing is expected any more, so all problems stay.
     all.retain(|problem| {
         failed_stacks.contains(&problem.stack) || !is_expected(view, problem, &pauses, &keys)
     });
@@ -157,7 +161,8 @@ fn is_expected(
         return false;
     }
     let Some(service) = view.service_by_name(&problem.object) else { return false };
-    // An update stops the only task first. If the next one fails or is late, the service has a problem.
+    // A stop-first update leaves a service with one replica without a task, so its route fails for a moment. If the
+    // new task fails or is late, `keys` has a problem of the service, and the route's problem stays too.
     let is_restarting = service.is_updating()
         && !serves(view, service)
         && !keys.contains(&service_key(&problem.object));

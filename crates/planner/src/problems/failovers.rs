@@ -57,6 +57,7 @@ fn lost_writes(view: &Snapshot, status: &VolumeStatus, old: &OldCopy) -> Option<
     let volume = &*status.volume;
     let lost = old.lost_writes?;
     let node = view.node(&lost.node)?;
+    // Find the old copy among the volumes that the node last reported. If it isn't there, it has been removed.
     let reported =
         node.volumes.iter().find(|copy| volume.old_copy(&copy.name, copy.mark) == Some(old))?;
     let copy = &reported.name;
@@ -103,11 +104,12 @@ fn rescue_fork(view: &Snapshot, status: &VolumeStatus, old: &OldCopy) -> Option<
     Some(command)
 }
 
-/// What would prevent an automatic failover of the volume. Too few managers are a problem of their own, which
-/// neither ends nor begins again with an outage.
+/// What would prevent an automatic failover of the volume. Having too few managers gets a problem with a separate
+/// key, so that it stays listed during an outage and doesn't alert again afterwards.
 fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
     let wants_failover = volume.policy().auto_failover.is_some() && !status.services.is_empty();
+    // A single host has nowhere to fail over to, and a drill keeps no standby copies.
     if !wants_failover || view.is_single_host() || view.is_drill() {
         return Vec::new();
     }
@@ -137,6 +139,7 @@ fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Prob
 pub(super) fn ended_lease(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<Problem> {
     let tasks = view.tasks_of_service(&service.id);
     tasks.filter(|it| it.wanted() && it.may_run() && !view.is_lost(it)).find_map(|task| {
+        // Most tasks have no lease, and keep running without their daemon.
         let lease = task.lease()?;
         let node = view.node(&task.node?)?;
         let stopped_for = now.since(node.status.stopped_at?);

@@ -35,6 +35,7 @@ fn problem(view: &Snapshot, volume: &Volume, history: &HistoryStatus) -> Option<
             Severity::Warning
         }
         Some(_) => Severity::Fault,
+        // Snapshots are still taken, but the history is incomplete.
         None => Severity::Warning,
     };
     let cause = volume
@@ -45,7 +46,8 @@ fn problem(view: &Snapshot, volume: &Volume, history: &HistoryStatus) -> Option<
     Some(Problem { severity, cause, ..problem })
 }
 
-/// The key of the problem that stands for the group. A group fails as a whole, so it is one incident.
+/// The key of the one problem that stands for all volumes of the group, because their snapshots fail together.
+/// Usually that is the history problem of the first volume.
 fn group_cause(group: &VolumeGroup<'_>, history: &HistoryStatus) -> Option<String> {
     // A volume with a standby label reports the same failed conversion.
     if matches!(history.stalled, Some(ProtectionFault::HistoryNotConverted { .. }))

@@ -35,6 +35,7 @@ fn of_job(job: &Service, kind: ProblemKind, text: &str, advice: String) -> Probl
 /// The problem that the job's last run did not succeed. `wall` is the current time.
 fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
     let status = job.job?;
+    // `failures` counts the failed runs in a row, so it is 0 after a success.
     let run = status.last_run.filter(|run| run.failures > 0)?;
     let name = &job.spec.annotations.name;
     let ago = in_words(wall.since(run.ended_at));
@@ -64,7 +65,8 @@ fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
     })
 }
 
-/// A job starts no run while its update is paused. No run fails, so no other problem shows that.
+/// The problem that the job starts no runs because its update is paused. No run fails then, so no other problem
+/// would show it.
 fn paused(job: &Service) -> Option<Problem> {
     if !job.is_paused() {
         return None;
@@ -98,7 +100,7 @@ fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
     Some(Problem { since, ..of_job(job, ProblemKind::JobOverdue, &text, advice) }.with_fault(fault))
 }
 
-/// A run lasts so long that later runs are skipped.
+/// A warning if the current run has lasted so long that a later scheduled run was skipped.
 fn hanging(job: &Service, wall: Timestamp) -> Option<Problem> {
     let status = job.job?;
     let is_running = status.outcome().is_none();

@@ -33,6 +33,7 @@ fn used_up_budget(view: &Snapshot, observed: &Observations, service: &Service) -
         severity: Severity::Warning,
         advice: format!("bring the member back or replace it; see `swarm service ps {name}`")
             .into(),
+        // Without a lost node, blame the problem of the service's tasks. `causes` drops the key if there is none.
         cause: node_cause.or_else(|| Some(fault.key.clone())),
         ..fault
     })
@@ -42,6 +43,7 @@ fn used_up_budget(view: &Snapshot, observed: &Observations, service: &Service) -
 fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
     let homes = members_by_node(view, service);
     let count = service.spec.member_count();
+    // One member on a node is never too many, even if the service can spare none.
     let spare = count.saturating_sub(service.spec.min_serving_tasks()).max(1);
     let (node, members) = homes.iter().find(|(_, members)| members.len() as u64 > spare)?;
     let tasks = |slot: u64| view.tasks_in_slot(&service.id, slot).filter(|it| it.wanted());
@@ -51,7 +53,8 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
         return None;
     }
     let is_ready = |slot: u64| tasks(slot).any(|it| it.passes_readiness());
-    // Spare the member that takes the connections, if another one can move.
+    // Suggest moving a member that takes no connections, so that a database's primary stays. Among those, take the
+    // highest slot.
     let &(_, volume) = members.iter().max_by_key(|&&(slot, _)| {
         let is_standing_by = !is_ready(slot);
         (is_standing_by, slot)
@@ -66,6 +69,7 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
         if homes.contains_key(&node.id) {
             return false;
         }
+        // A node without a peer address cannot receive the data.
         node.peer_addr().is_some() && check_move(view, &group, node.id).is_ok()
     };
     let target = view.node(&best_node_for(view, &group, can_take_member)?)?;

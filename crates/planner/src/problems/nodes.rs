@@ -134,7 +134,8 @@ fn down_advice(
 ) -> Advice {
     let resets = forced_resets(view, observed, volumes);
     let comeback = comeback(view, observed, node);
-    // A forced failover would not wait for the lease, and a removal would prevent the automatic one.
+    // An automatic failover is about to happen, so advise neither a recovery nor a removal. A forced failover would
+    // not wait for the lease to end, and removing the node would prevent the automatic one.
     if volumes.iter().any(|status| is_pending(view, &status.volume, observed.now)) {
         if resets.is_empty() {
             return "wait for the automatic failover".into();
@@ -143,13 +144,14 @@ fn down_advice(
         return Advice::of([Remedy::harmless(action)].into_iter().chain(resets));
     }
     let mut remedies = vec![Remedy::harmless(comeback)];
-    // A removal would leave the services of its volumes down, so it is only advised after they have left.
+    // Removing the node would leave the services of its volumes down. So that is advised only when no volume is
+    // left to recover or to reset.
     if let Some(recovery) = recovery(view, node) {
         remedies.push(recovery);
     } else if resets.is_empty() {
         remedies.push(removal(view, node, volumes));
     }
-    // A node that isn't down may only be restarting.
+    // A reset gives up data, so don't advise it for a node that may only be restarting.
     if view.is_down(node.id) {
         remedies.extend(resets);
     }
@@ -171,9 +173,10 @@ fn forced_resets(
 
 /// How to get the node back, with all its data.
 fn comeback(view: &Snapshot, observed: &Observations, node: &Node) -> String {
-    let has_expired = expired_for(node, observed).is_some_and(|age| age > EXPIRED_CERT_GRACE);
-    // A manager signs its own certificate when it starts.
-    if has_expired && !node.is_manager() {
+    let is_past_grace = expired_for(node, observed).is_some_and(|age| age > EXPIRED_CERT_GRACE);
+    // A worker whose certificate expired too long ago must join again. A manager signs its own certificate when it
+    // starts.
+    if is_past_grace && !node.is_manager() {
         return renewal(node);
     }
     match new_address(view, node) {
@@ -216,9 +219,9 @@ fn revival(node: &Node) -> String {
     }
 }
 
-/// What to do if the worker has lost its manager because the manager's address has changed.
-///
-/// All workers lose a single manager in that way. Several managers tell them the new address.
+/// Advice for a worker that may have lost its manager because the manager's address has changed; `None` if that
+/// cannot be the reason. It needs a cluster with a single manager that no worker reaches: with several managers,
+/// the others tell the workers the new address.
 fn new_address(view: &Snapshot, node: &Node) -> Option<String> {
     // The node has said that it stops, so it has not lost its manager.
     if node.status.stopped_at.is_some() {
@@ -266,7 +269,8 @@ fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -
     Advice::of(recovery(view, node).into_iter().chain([removal]))
 }
 
-/// The warning that a node is back while the effects of its outage last. It takes over the key of [`down`].
+/// The warning that a node is back while the effects of its outage last. It has the same key as [`down`], so it
+/// continues that problem instead of starting another.
 pub(super) fn recovering(node: &Node, observed: &Observations) -> Problem {
     let text = " is back, and the services that needed it are recovering";
     let problem = of_node(node, "", ProblemKind::Recovering, text, "wait a few minutes");

@@ -36,6 +36,7 @@ pub(super) fn cause(view: &Snapshot, id: NodeId) -> Option<String> {
 /// As [`cause`], for the pool that has or must get the volume's current copy.
 pub(super) fn cause_of(view: &Snapshot, volume: &Volume) -> Option<String> {
     let node = view.node(&volume.node?)?;
+    // The volume's standby copy or history needs the pool, it is in the pool now, or the pool's fault hides it.
     let needs_pool =
         volume.needs_pool() || is_pooled(view, volume) || node.pool_fault(volume.name()).is_some();
     if !needs_pool {
@@ -77,8 +78,8 @@ pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
     Some(Problem { cause: nodes::cause(view, node.id), ..space::explain(view, node, problem) })
 }
 
-/// A warning for a pool that is short of space. History gives way by itself, so the pool needs an admin only
-/// for what was set aside.
+/// A warning for a pool that is short of space because of data that a restore or a failover has set aside. Other
+/// shortages need no admin, because old snapshots are deleted automatically.
 fn shortage(view: &Snapshot, node: &Node) -> Option<Problem> {
     if !space::has_large_set_aside(view, node) {
         return None;
@@ -89,7 +90,8 @@ fn shortage(view: &Snapshot, node: &Node) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, cause: nodes::cause(view, node.id), ..problem })
 }
 
-/// A pool that all volumes have left. It stays until its last snapshot and old copy have expired.
+/// A warning for a large pool that no volume uses any more. Its file stays until its last snapshot and old copy
+/// have expired.
 pub(super) fn unused(view: &Snapshot, node: &Node) -> Option<Problem> {
     let pool = node.pool.as_ref()?;
     if pool.used < NOTABLE_LEFTOVERS {

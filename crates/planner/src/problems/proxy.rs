@@ -18,6 +18,7 @@ pub(super) fn failed_update(
         return None;
     }
     let failed = crate::proxy::failed_update(view)?;
+    // Prefer the task's own error to the rollout's note that a task has failed.
     let fault = match failed.cause {
         Some(RolloutFault::NewTaskFailed { cause: Some(cause), .. }) => cause.to_fault(),
         Some(cause) => cause.to_fault(),

@@ -27,7 +27,8 @@ fn no_ready_task(view: &Snapshot, observed: &Observations, service: &Service) ->
     }
     // A service without a running task has another problem.
     let first_start = running().filter(|task| task.wanted()).map(|task| task.ran_at).min()?;
-    // An update or a scale-down may have removed the record of the last ready task.
+    // The outage began when the last task stopped being ready. An update or a scale-down may have removed that
+    // task's record, so count from the service's last change at the earliest.
     let earliest = first_start.max(service.meta.updated_at);
     let mut since = earliest;
     for task in tasks() {

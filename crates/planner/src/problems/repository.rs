@@ -17,7 +17,8 @@ pub(super) fn link(all: &mut Vec<Problem>) {
     let kind = ProblemKind::ClusterBackup;
     let key = format!("cluster/{}", kind.as_str());
     match all.iter().find(|it| it.key == key) {
-        // The cluster's backups fail for a reason of their own, which doesn't explain the others.
+        // The cluster's own backups fail for another reason than the repository, which doesn't explain those of
+        // volumes.
         Some(root) if repository_fault(root).is_none() => return,
         Some(_) => {}
         None => {

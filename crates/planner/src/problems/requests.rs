@@ -29,6 +29,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
         };
         let text = format!("https://{address} of service {name} fails: {why}");
         let fault = service_fault(service, ProblemKind::RouteFailing, &text).with_fault(&why);
+        // `fault.key` is the key of the problem of the service's tasks. `causes` drops it if there is none.
         let cause = match closed_route(view, service) {
             Some(closed) => closed.key,
             None => fault.key,

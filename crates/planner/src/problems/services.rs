@@ -113,6 +113,7 @@ impl<'v> Review<'v> {
             if !service.spec.mode.is_global() {
                 return None;
             }
+            // A global service wants one task for each suitable node, so there is no such node.
             return self.without_node(service).map(Verdict::Problem);
         }
         if let Some(problem) = ended_lease(self.view, service, self.observed.now) {
@@ -139,6 +140,7 @@ impl<'v> Review<'v> {
         let text = format!("service {name} runs no task: {}", no_suitable_node(service));
         Some(Problem {
             advice: "see `swarm node ls`; correct its constraints, or label a node".into(),
+            // Any task that is left is on a lost node, whose outage is then the cause.
             cause: tasks().find_map(|task| nodes::cause(view, task.node?)),
             ..service_fault(service, ProblemKind::ShortOfTasks, &text)
         })
@@ -246,7 +248,8 @@ impl<'v> Review<'v> {
         if let Some(unmet) = unmet_dependency(view, service) {
             let problem = short(&unmet.fault.to_string(), Some(service_key(&unmet.service)))
                 .with_fault(&unmet.fault);
-            // The awaited service may have been removed, and still drain.
+            // A long wait is a problem even if the awaited service has none, as when it was removed. But the tasks
+            // of a removed service first get their time to stop.
             if is_late && !is_draining(view, &unmet.service, now) {
                 return Some(Verdict::Problem(problem));
             }
@@ -297,7 +300,7 @@ fn shortage_advice(name: &str, obstacle: Obstacle<'_>) -> String {
     see
 }
 
-/// Whether a deployment has completed with this task. It has then outlived the crashes before it.
+/// Whether the stack's newest deployment has completed while this task was running, and found the service healthy.
 fn has_passed_release(view: &Snapshot, service: &Service, task: &Task) -> bool {
     let annotations = &service.spec.annotations;
     let Some(deployment) = newest(view, annotations.stack()) else { return false };
@@ -307,7 +310,8 @@ fn has_passed_release(view: &Snapshot, service: &Service, task: &Task) -> bool {
         && task.ran_at <= deployment.meta.updated_at
 }
 
-/// How long the tasks of a service may take to start. The time that its dependencies were granted is added.
+/// How long the tasks of a service may take to start: [`START_TIMEOUT`], plus the extra start time of the service
+/// and of each one in the chain of dependencies that it waits for.
 fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
     let granted_to = |service: &Service| ServiceSlots::of(view, service).granted_start_time();
     let mut timeout = START_TIMEOUT.saturating_add(granted_to(service));
@@ -330,7 +334,8 @@ fn awaited_service<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v Serv
     view.service_by_name(&unmet.service).map(AsRef::as_ref)
 }
 
-/// Why a slot has no task. Only a start that takes too long is reported, so its state is the news.
+/// Why a slot has no working task. The caller reports a starting task only once it is late, so the text then names
+/// the state that it is stuck in.
 fn explain(obstacle: Obstacle<'_>) -> Fault {
     let Obstacle::Starting(task) = obstacle else { return obstacle.fault().unwrap_or_default() };
     let status = &task.status;
@@ -364,8 +369,8 @@ fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
     Some(Problem { fault, ..update_warning(service, &text, advice) })
 }
 
-/// A node keeps an outdated task of a global service after the update, because the new task fails or cannot
-/// be placed there.
+/// A warning if a node still runs an outdated task of a global service after the update has ended, because the new
+/// task fails or cannot be placed there.
 fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
     if !service.spec.mode.is_global() || service.is_updating() {
         return None;
@@ -411,6 +416,7 @@ fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {
 pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem> {
     let why = match view.route_auth(&service.spec) {
         Err(closed) => closed,
+        // Only forward auth depends on another service, which may be turned off.
         Ok(auth) => stopped_auth(view.service(&auth.service?)?, service)?,
     };
     let text = format!("the routes of service {} are closed: {why}", service.spec.annotations.name);
@@ -486,7 +492,8 @@ fn failed_deployment(
     if let Some(failure) = first_failure {
         text += &format!(": {failure}");
     }
-    // The rollback may have failed too. The text may only quote the output of the first failure.
+    // The rollback may have failed too. Its program output is left out, because only the output in the problem's
+    // `fault`, which is the first failure, can be hidden from viewers.
     for later in status.failures.iter().skip(1).filter(|failure| failure.is_of_rollback) {
         let failure = DeploymentFailure { fault: without_output(&later.fault), ..later.clone() };
         text += &format!("; {failure}");

@@ -29,6 +29,8 @@ pub(super) fn has_large_set_aside(view: &Snapshot, node: &Node) -> bool {
 pub(super) fn explain(view: &Snapshot, node: &Node, problem: Problem) -> Problem {
     let all = holders(node);
     let Some(summary) = space::summary(all) else { return problem };
+    // The holders are sorted largest first. Data that was set aside leads the advice, because thinning the history
+    // won't free it.
     let largest_set_aside = all.iter().find(|it| is_set_aside(view, node, it));
     let others = all.iter().filter(|it| Some(*it) != largest_set_aside);
     let by_priority = largest_set_aside.into_iter().chain(others);
@@ -53,6 +55,7 @@ fn is_old_copy(view: &Snapshot, node: &Node, holder: &SpaceHolder) -> bool {
         return false;
     }
     let name = holder.volume.as_str();
+    // An old copy may have been renamed, with a name derived from that of its volume.
     let owner = original(name).unwrap_or(name);
     let Some(volume) = view.volume_by_name(owner) else { return false };
     let Some(copy) = node.volume(name) else { return false };

@@ -32,6 +32,7 @@ pub(super) fn downgrade(
             problem.severity = Severity::Warning;
             continue;
         }
+        // A problem without a cause is its own root, so the loss itself is judged here too.
         let root = problem.cause.as_ref().unwrap_or(&problem.key);
         let Some(loss) = loss_keys.get(root) else { continue };
         if outlook.is_harmless(problem) {

@@ -96,6 +96,7 @@ fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
         let has_stack = !stack.is_empty();
         let mut users = users_of(view, volume.name(), volume.slot);
         if has_stack {
+            // Services of other stacks may mount the volume too, but their paths don't belong under this stack.
             users.retain(|user| user.spec.annotations.stack() == stack);
         }
         let mut paths = Ephemeral::of(view, users);

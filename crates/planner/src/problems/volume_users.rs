@@ -57,6 +57,7 @@ fn shared_volumes(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
         }
         let data = Data::Volume(volume.name().to_owned());
         let mut writers = index.among(&view.possible_users(volume.name()), &data);
+        // Services that have finished write no more. `undeclared` counts the writers again without them.
         let has_several_writers = describe_several(view, &data, &writers).is_some();
         if has_several_writers {
             writers.retain(|writer| !is_finished(view, writer));
@@ -74,6 +75,8 @@ fn shared_untracked_data(view: &Snapshot) -> Vec<Problem> {
         if is_declared(view, &data, &writers) {
             continue;
         }
+        // Services often share a host folder on purpose. So only writers that conflict count, such as two that run
+        // the same program.
         all.extend(writers.iter().find_map(|writer| {
             let rivals = on_foreign_storage(writer, &writers);
             undeclared(view, &data, &rivals)
@@ -90,6 +93,7 @@ fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<&Service>> {
         if stack.is_empty() {
             continue;
         }
+        // Any slot will do to see whether there is such a mount, so take the first.
         let has_untracked_data = Mounter::of_service(service).untracked_writes(1).next().is_some();
         if !has_untracked_data || is_finished(view, service) {
             continue;
@@ -122,6 +126,7 @@ fn undeclared(view: &Snapshot, data: &Data, writers: &[&Service]) -> Option<Prob
 /// The warning itself. `names` describes all writers, and `writer` is the one that it is listed under.
 fn problem(view: &Snapshot, data: &Data, writer: &Service, names: &str, advice: String) -> Problem {
     let annotations = &writer.spec.annotations;
+    // The managers have a record only of their own volumes. Other data is listed under the writer's stack.
     let tracked = match data {
         Data::Volume(name) => view.volume_by_name(name),
         Data::Unmanaged(_) | Data::Path(_) => None,
@@ -178,7 +183,8 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, advice, ..of_volume(volume, key, kind, &text, "") })
 }
 
-/// Marked copies whose volume the state lacks: after its removal, or a restore of the managers to an earlier time.
+/// A warning for each copy on a node that a cluster has marked as its own, but whose volume the state lacks. That
+/// happens after the volume was removed, or after the managers were restored from an older backup.
 pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
@@ -192,6 +198,7 @@ pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
             }
             let host = node.reference(view.namesakes(node));
             let key = format!("{}/unused_volume/{name}", nodes::key(node.id));
+            // A name that is derived from a volume's name belongs to a former copy of that volume.
             let (what, keep) = match original(name) {
                 Some(volume) => {
                     (format!("is a copy left from a former volume {volume}"), export(&host, name))

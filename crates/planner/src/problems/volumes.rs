@@ -161,6 +161,7 @@ pub(super) fn failed(
 /// it.
 fn no_second_node(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     let fault = status.missing_second_node.as_ref()?;
+    // No rounds are due for a volume that nothing mounts, or in a drill.
     if status.services.is_empty() || view.is_drill() {
         return None;
     }
@@ -228,7 +229,8 @@ fn long_pause(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
     if pause <= DEFAULT_MAX_PAUSE || status.services.is_empty() {
         return None;
     }
-    // The user has since followed the advice.
+    // The user has since followed the advice, and moved the volume into the pool or limited its backups to one
+    // path.
     if is_pooled(view, volume) || volume.policy().path.is_some() {
         return None;
     }
@@ -257,7 +259,8 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
         for copy in &node.volumes {
             let name = &copy.name;
             let mark = copy.mark;
-            // A copy with another name belongs to the volume in its mark.
+            // A copy belongs to the volume of the same name. A renamed one, such as an old copy, belongs to the
+            // volume in its mark. Copies of unknown volumes are left to `volume_users::unrecorded`.
             let id_by_name = view.volume_by_name(name).map(|volume| volume.id);
             let Some(owner_id) = id_by_name.or(mark.map(|mark| mark.volume)) else { continue };
             let Some(owner) = by_id.get(&owner_id) else { continue };

@@ -55,11 +55,11 @@ fn is_weak_link(view: &Snapshot, status: &VolumeStatus) -> bool {
     if status.state != VolumeState::Ready {
         return false;
     }
-    // Its tasks can run on any node.
+    // A per-node volume, or one without data yet, lets its tasks run on any node.
     if volume.scope != VolumeScope::Single || !volume.copy.has_data() {
         return false;
     }
-    // The other members serve without it.
+    // The volume belongs to one member of a replicated database, and the other members serve without it.
     if member_of(view, volume).is_some() {
         return false;
     }

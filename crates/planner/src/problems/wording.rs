@@ -29,8 +29,8 @@ pub(super) fn fault(key: String, kind: ProblemKind, object: &str, text: &str) ->
     }
 }
 
-/// The fault without the output of programs, for a text that quotes a fault other than [`Problem::fault`].
-/// Viewers get such a text as it is.
+/// The fault without the output of programs. Use it when a problem's text quotes a fault other than
+/// [`Problem::fault`], because only the output of that one can be hidden from viewers.
 pub(super) fn without_output<T: From<Fault>>(fault: impl Into<Fault>) -> T {
     fault.into().without_output().into()
 }

@@ -30,12 +30,12 @@ impl<'v> FailedUpdate<'v> {
         service: &'v Service,
         is_wanted: impl Fn(&ServiceSpec) -> bool,
     ) -> Option<Self> {
-        // An attempt has no state if it found no task to replace.
+        // The newest revision has no update state if it found no task to replace, so it has not failed.
         service.update_state()?;
         let mut failed: Option<Self> = None;
         for revision in service.revisions.iter().rev() {
-            // The series of attempts has only rollbacks between them. It reaches back to a revision that
-            // has another spec or has succeeded.
+            // Going back from the newest revision, count the attempts at the wanted spec and skip the rollbacks
+            // between them. Stop at a revision that has another spec or has succeeded.
             let is_in_series = revision.kind == RevisionKind::Rollback
                 || (is_wanted(&revision.spec) && !revision.has_completed);
             if !is_in_series {
@@ -77,8 +77,8 @@ impl<'v> FailedUpdate<'v> {
     }
 }
 
-/// Whether a node has a task of the current spec and no proxy that serves, and a rollback would help. A node
-/// that never had a proxy doesn't undo an update that works on others.
+/// Whether the update has left a node without a working proxy, and a rollback would help. A node that never had a
+/// proxy is no reason to roll back an update that works on other nodes.
 fn has_gap(view: &Snapshot, service: &Service) -> bool {
     let updated: Vec<_> = view
         .tasks_of_service(&service.id)
@@ -96,7 +96,7 @@ fn has_gap(view: &Snapshot, service: &Service) -> bool {
         if works_nowhere {
             return true;
         }
-        // An earlier proxy has run on this node.
+        // The new proxy works elsewhere, so roll back only if this node had a proxy before.
         tasks().any(|task| !task.is_up_to_date(service) && task.has_run())
     })
 }

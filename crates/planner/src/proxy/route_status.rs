@@ -67,12 +67,14 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             service: service.id,
             service_name: service.spec.annotations.name.clone(),
             stack: service.spec.annotations.stack().to_owned(),
+            // 0 stands for a port that is unknown.
             port: shared.port.as_ref().copied().unwrap_or_default(),
             issuer: issued.map(|it| it.source),
             expires_at: issued.map(|it| it.not_after),
             waits_for: blocker.as_ref().map(|it| it.need),
             is_stuck: blocker.as_ref().is_some_and(|it| it.is_stuck),
             faults: Vec::from_iter(fault),
+            // `add_requests` fills in these two.
             requests: Default::default(),
             is_failing: false,
         }
@@ -135,7 +137,8 @@ fn certificate_blocker(
 /// about DNS or firewalls.
 pub(crate) fn was_checked_too_early(view: &Snapshot, certificate: &Certificate) -> bool {
     let Some(attempts) = &certificate.attempts else { return false };
-    // The name is past its first checks, or has had none.
+    // A name is checked before its first certificate is ordered. It has passed if there is a certificate or an
+    // order, and `checks` is 0 until a check has failed.
     if certificate.issued.is_some() || attempts.orders > 0 || attempts.checks == 0 {
         return false;
     }
@@ -145,6 +148,7 @@ pub(crate) fn was_checked_too_early(view: &Snapshot, certificate: &Certificate) 
         .tasks_of_service(&proxy.id)
         .filter(|task| task.wanted() && task.replaces.is_none() && !view.is_lost(task));
     first_proxies.any(|task| {
+        // No report says when the proxy has opened its ports, so estimate that time.
         let listens_at = if task.status.state == TaskState::Running {
             task.ran_at.after(PROXY_LISTEN_TIME)
         } else {

@@ -60,6 +60,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
         (true, Some(network), Some(service)) => {
             let spec = with_restart_of(&service.spec, service_spec(https, network, Some(service)));
             let change = match failed_update(view) {
+                // An update to this spec has failed, so it is rolled back or retried after a back-off.
                 Some(failed) => failed.next_step(builder),
                 None if spec == service.spec => None,
                 None => Some(Change::UpdateService(service.id, Box::new(spec))),
@@ -82,6 +83,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     if view.after(&changes).is_err() {
         return;
     }
+    // If the proxy exists, the change is about its service. It must not overwrite a restart that a user has forced
+    // meanwhile.
     let mut expect = Vec::new();
     if let Some(service) = view.proxy() {
         expect
@@ -106,11 +109,12 @@ fn default_version(https: &HttpsConfig, current: Option<&Service>) -> Option<Ver
     }
     let label = current.and_then(|service| service.spec.annotations.labels.get(VERSION_LABEL));
     let recorded = label.and_then(|text| Version::parse(text));
+    // `None` is less than any version, so a new proxy gets the version of this release.
     recorded.max(Some(TRAEFIK.minimum))
 }
 
-/// Like the ingress network, it carries the requests of clients between nodes. So it is encrypted if
-/// that network is.
+/// The spec of the proxy's network. Like the ingress network, it carries client requests between nodes, so it is
+/// encrypted if that network is.
 fn network_spec(view: &Snapshot) -> NetworkSpec {
     let mut spec = NetworkSpec { annotations: annotations(), ..NetworkSpec::default() };
     defaults::NETWORK_DRIVER.clone_into(&mut spec.driver.name);
@@ -261,6 +265,7 @@ fn annotations() -> Annotations {
 fn with_restart_of(other: &ServiceSpec, mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.force_update = other.task.force_update;
     if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+        // `keep_credentials` only fills in a missing login, so clear this spec's own first.
         container.pull = Default::default();
     }
     spec.keep_credentials(other, LoginScope::Registry);

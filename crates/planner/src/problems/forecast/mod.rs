@@ -33,6 +33,7 @@ pub fn forecast(view: &Snapshot, observed: &Observations, node: &Node) -> Foreca
     let left = observed.voters.saturating_sub(missing);
     let mut forecast =
         Forecast { voters: observed.voters as u64, voters_left: left as u64, services: Vec::new() };
+    // Without a quorum the planner cannot react, so there is nothing to simulate.
     let after = forecast.keeps_quorum().then(|| simulation::without(view, node, observed.now));
     let volumes = volumes_by_service(view, node.id);
     let failovers = match &after {
@@ -147,11 +148,12 @@ impl Loss<'_> {
             if let Some(broken) = &broken_members {
                 return !broken.contains(&task.slot);
             }
-            // So is a task that exists only in the simulation.
+            // A replacement that exists only in the simulation is assumed to get healthy too.
             if self.before.task(&task.id).is_none() {
                 return true;
             }
-            // The simulation starts any real task. That only counts if its slot had a healthy task.
+            // The simulation also reports real tasks as running, even one that fails in reality. So a real task
+            // counts only if its slot had a healthy task before the loss.
             task.status.is_healthy() && healthy_slots.contains(&slot_of(task))
         };
         let mut by_slot = BTreeMap::<_, &Task>::new();
@@ -172,6 +174,7 @@ impl Loss<'_> {
             return None;
         }
         let (effect, detail) = self.effect(service, &tasks, volumes);
+        // If the other members still have the data, the volume on this node is only one copy of it.
         let loses_only_member = match effect {
             LossEffect::Degraded => service.spec.has_members(),
             LossEffect::Stops => self.members_keep_data(service, volumes),
@@ -232,7 +235,7 @@ impl Loss<'_> {
         homes.any(|home| home != self.node && !view.is_down(home))
     }
 
-    /// Why the first of the volumes with automatic failover would stay on the node.
+    /// Why automatic failover would not work, for the first of the `volumes` that asks for it and has an obstacle.
     fn failover_blocker(&self, volumes: &[&Volume]) -> Option<FailoverFault> {
         let mut labeled = volumes.iter().filter(|it| it.policy().auto_failover.is_some());
         labeled.find_map(|it| blocker(self.before, it, self.observed.now))
@@ -241,6 +244,8 @@ impl Loss<'_> {
     /// What happens to the service if the managers lose their quorum with the node. `tasks` serve now.
     fn without_quorum(&self, service: &Service, tasks: &[&Task]) -> (LossEffect, String) {
         let stops = |why: &str| (LossEffect::Stops, why.to_owned());
+        // A task with a lease, as for automatic failover, is stopped when no leader renews that, even on a healthy
+        // node.
         if tasks.iter().any(|task| task.lease().is_some()) {
             return stops("its lease ends without a quorum");
         }
@@ -326,6 +331,7 @@ impl Loss<'_> {
         if let Some(volume) = self.volumes.get(&service.id).and_then(|it| it.first()) {
             return format!("volume {} is there", volume.name());
         }
+        // Look for a replacement that the planner has created, but could not place.
         let waiting = after.tasks_of_service(&service.id).find(|it| it.wanted() && !it.may_run());
         let Some(task) = waiting else {
             return "its restart policy starts no other task".to_owned();

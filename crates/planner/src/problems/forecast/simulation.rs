@@ -18,6 +18,7 @@ const MAX_ROUNDS: usize = 60;
 /// The state after the planner has reacted to the loss of the node.
 pub(super) fn without(view: &Snapshot, node: &Node, now: ClusterTime) -> Snapshot {
     let state = view.fork();
+    // The seed depends only on the state, so asking twice gives the same forecast.
     let ids = IdSource::seeded(!view.applied());
     let mut copy = Simulation { state, dirty: Dirty::default(), ids, now };
     let session = node.session.as_ref().map(|it| it.id);
@@ -82,10 +83,13 @@ impl Simulation {
     }
 }
 
-/// The report that a task has reached its desired state. Jobs never complete.
+/// The report that a node would send once the task has reached its desired state; `None` if it is there already, or
+/// has no connected node.
 fn report(view: &Snapshot, task: &Task) -> Option<Change> {
     let state = match task.desired {
+        // A job's task starts, but never completes in the simulation.
         TaskState::Complete => TaskState::Running,
+        // A task that is to be removed only has to stop.
         desired => desired.min(TaskState::Shutdown),
     };
     let is_behind = task.may_run() && task.status.state < state && !view.is_lost(task);

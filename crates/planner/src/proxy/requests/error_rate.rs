@@ -64,6 +64,7 @@ fn highest_unchanged_rate(limit: ErrorLimit, before: Tally) -> f64 {
     if before.errors == 0 {
         return upper_bound.min(limit.rate());
     }
+    // Under heavy traffic the interval is very narrow, so a drift of `MIN_CHANGE` is tolerated in any case.
     let error_rate = before.error_rate();
     let success_rate = 1.0 - error_rate;
     let tolerated_drift = MIN_CHANGE * error_rate.min(success_rate);

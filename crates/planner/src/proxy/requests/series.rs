@@ -117,6 +117,7 @@ impl RequestSeries {
         now: ClusterTime,
     ) -> Option<RouteFault> {
         let route = (service.id, address.to_owned());
+        // The default time is the earliest one, so all samples count.
         let mut counts = self.failing(&route, ClusterTime::default(), now)?;
         // Requests that timed out under another limit say nothing about the current one.
         if counts.timeouts > 0
@@ -139,7 +140,8 @@ impl RequestSeries {
         self.of(service).map(|it| it.since(from).tally).fold(Tally::default(), Tally::plus)
     }
 
-    /// The last `wanted` requests to a service before that time, or all retained ones.
+    /// About the last `wanted` requests to a service until `end`, or all retained ones if there are fewer. Samples
+    /// are not split, and those of the last seconds always count, so there may be more.
     pub(crate) fn before(&self, service: &Service, end: ClusterTime, wanted: u64) -> Tally {
         let all_samples = self.of(service).flat_map(|series| &series.samples);
         let mut samples = Vec::from_iter(all_samples.filter(|(at, _)| *at <= end));
