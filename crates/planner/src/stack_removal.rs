@@ -37,6 +37,7 @@ pub fn remove_stack(
     let mut changes = Vec::new();
     for service in services {
         let id = service.id;
+        // The dependents come earlier in this order, so `ends` already has those with running tasks.
         let after = awaited_dependents(id, &dependents, &ends);
         let last_end = after.iter().filter_map(|dependent| ends.get(dependent)).max().copied();
         let stop_time = stop_time(view, id);
@@ -50,6 +51,7 @@ pub fn remove_stack(
             changes.push(Change::DeferRemoval(id, Box::new(removal)));
             deadline
         } else {
+            // It has no running tasks, or no dependent has any, so there is nothing to wait for.
             changes.push(Change::RemoveService(id));
             now
         };
@@ -95,8 +97,9 @@ fn stop_time(view: &Snapshot, service: ServiceId) -> Option<Duration> {
     longest.map(|it| it.saturating_add(STOP_MARGIN))
 }
 
-/// The services that get their order to stop before the service, or together with it: its [`dependents`], and
-/// those of a primary that it outlives. Their node stops such a pair in turn.
+/// The services that get their order to stop before the service, or together with it: its
+/// [`dependents`]. A sidecar that outlives its primary gets the order together with that primary, and
+/// their node stops them in turn. So for such a sidecar, these are the primary's dependents.
 pub(crate) fn stopped_first(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
     // The primary may itself be a sidecar that outlives its own primary.
     let mut first_to_stop = service;
@@ -124,6 +127,7 @@ pub(crate) fn finish(builder: &mut PlanBuilder<'_>, id: ServiceId) -> bool {
     let view = builder.view;
     let Some(service) = view.service(&id) else { return false };
     let Some(removal) = &service.removal else { return false };
+    // A dependent's tasks may still be stopping after the service itself has been removed.
     let remains = |other: &ServiceId| {
         view.service(other).is_some() || view.tasks_of_service(other).any(|it| is_running(view, it))
     };

@@ -15,12 +15,12 @@ use swarm_types::{Network, NetworkId};
 
 use crate::plan::builder::{Missing, PlanBuilder};
 
-/// The addresses of one link or service on a network, IPv4 first. Those that it `had` stay, unless
+/// The addresses of one task or service on a network, IPv4 first. Those that it `had` stay, unless
 /// the `attachment` in its spec asks for others.
 ///
 /// # Errors
 ///
-/// An address cannot be had, or this plan only gives the network its subnet.
+/// An address is unavailable. `Err(None)` is no fault: the addresses follow in the next round.
 pub(super) fn take_all(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
@@ -108,6 +108,7 @@ pub(super) fn take(
     network: &Network,
 ) -> Result<IpNetwork, TaskFault> {
     for config in &network.ipam {
+        // A network may have several subnets. The first IPv4 subnet with a free address is used.
         let IpNetwork::V4(subnet) = config.subnet else { continue };
         let Some(address) = free(builder, network.id, subnet, config) else { continue };
         builder.given.addresses.insert((network.id, IpAddr::V4(address)));

@@ -30,6 +30,7 @@ pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
         return;
     }
     let Some(mut ipam) = subnets(builder, &cluster, network) else { return };
+    // IPv6 subnets don't come from the cluster's pools.
     ipam.extend(network.spec.ipv6_subnet(network.id));
     let Some(vni) = free_vni(builder, &cluster) else { return };
     builder.given.networks.insert(network.id);
@@ -230,6 +231,7 @@ fn free_vni(builder: &mut PlanBuilder<'_>, cluster: &Cluster) -> Option<u32> {
 pub fn default_mtu(view: &Snapshot, spec: &NetworkSpec) -> u32 {
     let nodes = view.nodes().filter(|node| node.status.state != NodeState::Down);
     let reported = nodes.map(|node| node.description.underlay_mtu);
+    // A node reports 0 if it doesn't know its MTU. Values below the minimum of IPv6 are ignored too.
     let lowest = reported.filter(|mtu| *mtu >= MIN_UNDERLAY_MTU).min().unwrap_or(DEFAULT_MTU);
     let underlay = if spec.ingress { lowest.min(DEFAULT_MTU) } else { lowest };
     largest_mtu(underlay, should_encrypt(view, spec))

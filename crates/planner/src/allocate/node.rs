@@ -6,7 +6,7 @@ use swarm_types::{Change, Expect, Expected, Node, ObjectId, Reason};
 use super::address::take;
 use crate::plan::builder::PlanBuilder;
 
-/// Gives the node an address on the ingress network, unless it has one.
+/// Gives the node an address on the ingress network, unless it has one or none is available.
 pub(crate) fn node(builder: &mut PlanBuilder<'_>, node: &Node) {
     let Some(ingress) = builder.view.ingress().cloned() else { return };
     // The ingress network has no subnet yet.

@@ -88,7 +88,7 @@ fn port(
     wanted: &PortConfig,
     allocated: &[PortConfig],
 ) -> Result<PortConfig, TaskFault> {
-    // The user has chosen the number.
+    // The user has chosen the number; 0 leaves the choice to the cluster.
     if wanted.published != 0 {
         return Ok(wanted.clone());
     }
@@ -166,6 +166,7 @@ fn has_task_with_fixed_address(view: &Snapshot, service: &Service, id: NetworkId
         if network != id {
             continue;
         }
+        // A single replica has the fixed address itself, as in Compose.
         if service.spec.has_one_task() {
             return true;
         }

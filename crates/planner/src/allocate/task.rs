@@ -30,6 +30,7 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
     if !needs_addresses || builder.touched(task.id) {
         return;
     }
+    // A task whose service waits for a dependency stays in state NEW, and shows that as its fault.
     let unmet_dependency = task.service().and_then(|service| builder.held_back(service)).cloned();
     let outcome = match unmet_dependency {
         Some(fault) => Err(Some(fault)),
@@ -42,7 +43,7 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
                 builder.wait(PendingTask::of(task, TargetGroup::Existing(group)));
             }
         }
-        // The task already shows this reason.
+        // The task already shows this fault, or has none and only waits for the next round.
         Err(missing) if missing == task.status.fault => {}
         Err(missing) => {
             let explanation = Change::ExplainTask(task.id, missing);
@@ -106,7 +107,7 @@ pub(crate) fn yields_address(view: &Snapshot, task: &Task, down: NodeId) -> bool
     if home.is_some_and(|home| home.is(down)) {
         return false;
     }
-    // The task has been told to stop.
+    // The task has been told to stop, so it no longer needs the address.
     if !task.wanted() {
         return true;
     }
@@ -135,10 +136,11 @@ fn attachments(
             network.ok_or_else(|| TaskFault::NetworkRemoved { network: id.to_string() })?;
         attachments.push(attach(builder, &network, wanted.aliases.clone(), Some(wanted))?);
     }
-    // An unfinished update can leave a slot with a routed spec after the last route has gone.
+    // The proxy reaches a task with routes over its own network. An unfinished update can leave a slot
+    // with such a spec after the last route has gone, and the cluster then needs no proxy.
     if template.is_routed() && builder.view.needs_proxy() {
         let network = builder.view.proxy_network().cloned();
-        // This plan creates a missing network of the proxy.
+        // This plan is only now creating the proxy's network, so the task waits without a fault.
         let Some(network) = network else { return Err(None) };
         attachments.push(attach(builder, &network, Vec::new(), None)?);
     }

@@ -77,8 +77,8 @@ fn holds(constraint: &Constraint, node: &Node) -> bool {
     }
 }
 
-/// If several nodes report the same host name, `==` only selects the rightful owner, but `!=`
-/// excludes all of them.
+/// Evaluates `node.hostname`. If several nodes report the same host name, `==` only selects the
+/// rightful owner, but `!=` excludes all of them.
 fn hostname_holds(constraint: &Constraint, node: &Node) -> bool {
     let is_same = node.description.hostname.eq_ignore_ascii_case(&constraint.value);
     match constraint.op {

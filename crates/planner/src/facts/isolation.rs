@@ -39,7 +39,8 @@ fn way_out(view: &Snapshot, task: &TaskSpec) -> Option<WayOut> {
     if let Some(macvlan) = networks(view, task).find(|network| network.spec.is_macvlan()) {
         return Some(WayOut::Macvlan(macvlan.spec.annotations.name.clone()));
     }
-    // A volume with options may be on an NFS server. A drill remembers those of the original's nodes.
+    // A volume with driver options may be on an NFS server. A drill's cluster lacks the original nodes,
+    // so it keeps the names of the volumes that had options there.
     let former_volumes =
         view.cluster().map_or(&[][..], |cluster| &cluster.former_unmanaged_volumes);
     for source in task.volume_sources() {
@@ -53,6 +54,7 @@ fn way_out(view: &Snapshot, task: &TaskSpec) -> Option<WayOut> {
 
 /// An object by which a fork's service would reach another stack, or another service would reach a fork.
 pub(crate) fn crossing(view: &Snapshot, service: &Annotations, task: &TaskSpec) -> Option<Breach> {
+    // Ordinary stacks may share objects. That is a breach only if either stack is a fork.
     let crosses_to = |stack: &str| {
         stack != service.stack() && (service.fields.fork.is_some() || view.fork_of(stack).is_some())
     };
@@ -70,6 +72,7 @@ pub(crate) fn crossing(view: &Snapshot, service: &Annotations, task: &TaskSpec) 
         return Some(shared("service", &primary.spec.annotations.name));
     }
     for source in task.volume_sources() {
+        // A source such as `data-{{.Task.Slot}}` may name any volume that starts with `data-`.
         let prefix = source.split(PLACEHOLDER).next().unwrap_or_default();
         for volume in view.volumes_with_prefix(prefix) {
             // The volumes are sorted by name, so those that the source may name come first.

@@ -25,19 +25,21 @@ pub(crate) fn known_image<'a>(
         .find_map(|task| task.image_metadata())
 }
 
-/// False only if the image certainly has no `VOLUME` at this path. A bare tag may move at any time, and
-/// the manager's record is of its own platform, so the report of any task counts too.
+/// Whether the image may have a `VOLUME` at this path; false only if it certainly has none.
 pub(crate) fn may_declare(
     view: &Snapshot,
     service: ServiceId,
     spec: &TaskSpec,
     path: &str,
 ) -> bool {
+    // A tag without a digest may point to another image at any time.
     let Some(container) = spec.container().filter(|it| it.is_pinned()) else { return true };
     let Some(image) = known_image(view, service, spec) else { return true };
+    // The stored list of paths has a size limit, so a path may be missing only because it didn't fit.
     if lists(image, path) || would_be_truncated(image, path) {
         return true;
     }
+    // The manager has read the image for its own platform. A node of another platform may see other paths.
     view.tasks_of_service(&service)
         .filter(|task| has_image(task, &container.image))
         .any(|task| task.image_metadata().is_some_and(|reported| lists(reported, path)))

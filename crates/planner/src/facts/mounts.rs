@@ -75,6 +75,7 @@ impl<'s> Mounter<'s> {
 
     /// False if no slot has a tracked volume. This check is fast.
     pub(crate) fn may_have_volumes(&self, view: &Snapshot) -> bool {
+        // The names of anonymous volumes start with the service's name and a dot.
         let has_anonymous = || {
             let prefix = format!("{}.", self.annotations.name);
             view.volumes_with_prefix(&prefix).next().is_some()
@@ -136,9 +137,9 @@ impl<'s> Mounter<'s> {
         tracked
     }
 
-    /// [`Self::of_spec_in`], and the anonymous volumes that the slot has from before, unless neither the
-    /// spec nor the image uses their path. They stay with a service that loses the rules of Compose,
-    /// because `docker stack deploy` removes that label.
+    /// All tracked volumes of a slot: those that the spec mounts, and anonymous ones from earlier tasks
+    /// whose path the spec or the image still uses. The latter stay even if `docker stack deploy`
+    /// removes the label for the rules of Compose.
     pub(crate) fn in_slot(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
         self.of_spec_in(slot).into_iter().chain(self.inherited(view, slot)).collect()
     }
@@ -146,6 +147,7 @@ impl<'s> Mounter<'s> {
     /// [`Self::in_slot`], and the volumes that the node will request for the image's `VOLUME` paths.
     pub(crate) fn planned_in(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
         let mut mounts = self.in_slot(view, slot);
+        // Without the rules of Compose, these volumes end with their task and aren't tracked.
         if self.has_compose_rules() {
             for path in self.image_paths(view) {
                 if mounts.iter().all(|it| it.target != path) {
@@ -233,6 +235,8 @@ impl<'s> Mounter<'s> {
         if !needs_engine {
             return Some(by_slot);
         }
+        // Each placeholder of the node is replaced by itself, so only those of the task depend on
+        // `sample`.
         let fill_with = |sample: &str| {
             let values = Placeholders {
                 node_id: "{{.Node.ID}}".to_owned(),
@@ -260,9 +264,11 @@ impl<'s> Mounter<'s> {
         // The slot is the only placeholder that a deployer may use, so it avoids the slow template engine.
         let by_slot = mount.source.replace(SLOT, &slot.to_string());
         if !by_slot.contains("{{") {
-            // In a global service, the slot stands for the node.
+            // In a global service, the slot placeholder stands for the node, so the name differs on
+            // each.
             return if self.is_global { None } else { Some(by_slot) };
         }
+        // Other placeholders remain. The name is tracked only if every node and task gets the same one.
         same_for_all_samples(|sample| self.placeholders(slot, sample).fill(&mount.source).ok())
     }
 
@@ -281,6 +287,7 @@ impl<'s> Mounter<'s> {
                 node_hostname: node.description.hostname.clone(),
                 node_os: node.description.platform.os.clone(),
                 node_architecture: node.description.platform.architecture.clone(),
+                // There is no task here, so its id and name get an arbitrary value.
                 ..self.placeholders(slot, "a")
             };
             values.fill(&mount.source).is_ok_and(|filled| filled == name)

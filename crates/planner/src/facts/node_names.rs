@@ -7,6 +7,8 @@ use swarm_types::{Node, NodeId};
 /// The name by which commands find the node: its host name, or its id if it has none or another node
 /// owns that name.
 pub(crate) fn hostname(node: &Node) -> &str {
+    // A restore marks the host names of all nodes as taken until they connect, so the mark counts only
+    // for a ready node.
     let is_taken = node.status.hostname_taken && node.status.state == NodeState::Ready;
     if is_taken || node.description.hostname.is_empty() {
         return node.id.as_str();

@@ -22,9 +22,11 @@ pub(crate) fn is_undone(view: &Snapshot, service: &Service) -> bool {
     run_status(view, service).is_some_and(|it| it.is_undone)
 }
 
-/// The job's status in the newest deployment, if that has cancelled or undone its current run.
+/// The job's status in its stack's newest deployment, if a rollback has cancelled the job's current run
+/// or a restore has undone it. `None` in all other cases.
 fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceStatus> {
     let annotations = &service.spec.annotations;
+    // A service outside a stack has no deployments.
     if annotations.stack().is_empty() {
         return None;
     }
@@ -33,8 +35,9 @@ fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceSt
     if !is_cancelled_or_undone {
         return None;
     }
+    // The entry has no spec if the deployment removes the job.
     let spec = entry.spec.as_ref()?;
-    // A forced update or another release since then has ordered a new run.
+    // The status no longer applies once a forced update or another release has ordered a new run.
     let is_same_run = spec.task.force_update == service.spec.task.force_update;
     (is_same_run && is_same_release(service, spec)).then_some(status)
 }
@@ -47,13 +50,15 @@ pub(crate) fn must_not_start(view: &Snapshot, template: &Template, iteration: Op
     if is_cancelled(view, service) {
         return true;
     }
-    // Only migrations are held back for being outdated.
+    // Only a migration, whose completion another service waits for, is held back for being outdated.
     if !service.is_awaited {
         return false;
     }
+    // `iteration` numbers the runs of a job, so a task with another number is of an earlier run.
     if let Some(job) = service.job {
         return iteration != Some(job.iteration);
     }
-    // Other versions of secrets or configs alone don't make it an earlier migration.
+    // Otherwise the task is outdated if an update must replace it (`More`), unless only its secrets or
+    // configs were rotated.
     template.difference(service) == SpecDiff::More && !template.is_rotated_in(&service.spec)
 }

@@ -53,6 +53,7 @@ pub(crate) fn needed_by_routes<'v>(view: &'v Snapshot, service: &Service) -> Vec
         return Vec::new();
     }
     let mut needed: Vec<&Service> = view.proxy().map(AsRef::as_ref).into_iter().collect();
+    // Routes may have another service authenticate their requests.
     let auth_id = view.route_auth(&service.spec).ok().and_then(|auth| auth.service);
     if let Some(auth) = auth_id.and_then(|id| view.service(&id))
         && auth.id != service.id

@@ -109,6 +109,7 @@ pub(crate) fn constraints(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
 pub(crate) fn primary_slots(view: &Snapshot, service: &Service) -> BTreeSet<u64> {
     let Some(primary) = primary_of(view, &service.spec) else { return BTreeSet::new() };
     let tasks = view.tasks_of_service(&primary.id);
+    // Tasks that a scale-down removes don't count, and those of a global service have no slot number.
     let retained = tasks.filter(|task| task.desired < TaskState::Remove && !task.template.global);
     retained.map(|task| task.slot).collect()
 }
@@ -118,7 +119,8 @@ pub(crate) fn is_live(task: &Task) -> bool {
     task.wanted() && task.may_run()
 }
 
-/// Whether the tasks of a sidecar have yet to follow their primary, so that they prove nothing about it.
+/// Whether the sidecar's tasks are about to be replaced because those of its primary are. Until then,
+/// their state says nothing about the sidecar. False for a service that is no sidecar.
 pub(crate) fn has_yet_to_follow(view: &Snapshot, service: &Service) -> bool {
     let primaries = chain(view, &service.spec);
     if primaries.is_empty() {
@@ -164,6 +166,7 @@ pub(crate) fn outlives_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSp
         return false;
     }
     for (dependency, _) in links(view, sidecar) {
+        // `needs_primary` has covered the links to its own primaries.
         let is_own_primary = primaries.iter().any(|primary| primary.id == dependency.id);
         if !is_own_primary && stops_before(view, dependency, root) {
             return false;
@@ -175,6 +178,7 @@ pub(crate) fn outlives_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSp
 /// Whether `service` must stop before `root`, the primary at the end of a chain.
 fn stops_before(view: &Snapshot, service: &Service, root: &Service) -> bool {
     let is_sidecar_of_root = chain(view, &service.spec).iter().any(|primary| primary.id == root.id);
+    // Another sidecar of `root` stops first only if it needs its primary until the end.
     if is_sidecar_of_root {
         return needs_primary(view, service, &service.spec.task);
     }
@@ -186,8 +190,10 @@ fn stops_before(view: &Snapshot, service: &Service, root: &Service) -> bool {
 fn needs_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
     let primaries = primaries_of(view, spec);
     let Some(primary) = primaries.first() else { return false };
+    // Its traffic may pass through a primary's VPN tunnel, which goes away when that primary stops.
     let is_tunneled =
         spec.shares_network() && primaries.iter().any(|it| controls_network(&it.spec.task));
+    // The kernel kills all processes of a PID namespace when the primary's first process exits.
     let shares_processes = spec.container().is_some_and(|it| service_of(&it.pid).is_some());
     is_tunneled || shares_processes || needs_health(sidecar, &primary.spec.annotations.name)
 }
@@ -222,7 +228,8 @@ pub(crate) fn is_replaced_with_primary(view: &Snapshot, task: &Task) -> bool {
     // The chain begins with the task itself.
     for primary in task_chain(view, task).skip(1) {
         let Some(service) = primary.service().and_then(|id| view.service(&id)) else { continue };
-        // A paused update replaces nothing.
+        // `More` means that the task differs too much from the current spec to stay. But a paused
+        // update replaces nothing.
         if !service.is_paused() && primary.template.difference(service) == SpecDiff::More {
             return true;
         }

@@ -73,7 +73,8 @@ pub(crate) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(
 /// below that field.
 fn check_value(field: &str, value: &Value) -> Result<(), FieldExcess> {
     match value {
-        // Admission replaces these by what the labels say.
+        // `fields` holds the parsed form of labels. Admission derives it again, so the input doesn't
+        // matter.
         Value::Message(_) if field == "fields" => Ok(()),
         Value::Message(options) if field == "volume" && options.encoded_len() > MAX_VOLUME => {
             Err(Excess::VolumeBytes { limit: MAX_VOLUME }.into())
@@ -89,6 +90,8 @@ fn check_value(field: &str, value: &Value) -> Result<(), FieldExcess> {
             check_count(field, entries.len())?;
             entries.iter().try_for_each(|(key, value)| {
                 check_text(key.as_str().unwrap_or_default(), MAX_TEXT, &[])?;
+                // A map's values have no field name. "value" selects the limit for labels and options
+                // below.
                 check_value("value", value)
             })
         }

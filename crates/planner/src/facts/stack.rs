@@ -55,12 +55,14 @@ pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deploymen
     completed.into_iter().chain(unfinished).copied().collect()
 }
 
-/// Whether the deployment has only waited for a service that was broken before. Neither a dependent service
-/// nor the rollback waits for it.
+/// Whether the service was broken before the deployment, which has only waited for it without changing
+/// it. Neither a dependent service nor the rollback waits for such a service.
 pub(crate) fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
+    // A service that the release hasn't broken gets `Continue`, so that its failure rolls nothing back.
     let is_tolerated =
         entry.action == DeployAction::Await && entry.failure_action == FailureAction::Continue;
     // A sidecar is also awaited because its primary gets new tasks.
     let is_sidecar = present.spec.task.primary().is_some();
+    // If the service still has the spec that a rollback would restore, no release has changed it.
     is_tolerated && !is_sidecar && entry.before.as_ref() == Some(&present.spec)
 }

@@ -28,9 +28,9 @@ pub(crate) fn is_over(at: ClusterTime, span: Duration, now: ClusterTime) -> bool
     at <= now || at > now.after(span)
 }
 
-/// Until when the node of a running task may still report that the task has ended, because the node has just
-/// opened another session. A successor that is only prepared is kept until then. `None` if the task counts
-/// as running.
+/// A node that has just reconnected, as after a reboot, needs a moment to report which of its tasks
+/// have ended. Returns until when the task's state RUNNING is in doubt for that reason; `None` if it
+/// isn't.
 pub(crate) fn report_due(view: &Snapshot, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
     let node = task.node.and_then(|id| view.node(&id))?;
     let opened_at = node.session.as_ref()?.opened_at;

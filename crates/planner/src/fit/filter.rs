@@ -27,6 +27,7 @@ fn passes(filter: Filter, task: &Requirements<'_>, node: &Node, info: &NodeInfo)
         Filter::HostPort => task.ports.iter().all(|port| is_free(*port, node, info)),
         Filter::MaxReplicas => {
             let max = task.template.spec.placement.max_replicas;
+            // 0 means no limit.
             max == 0 || info.of_service(task.template.service) < max
         }
         Filter::Encryption => !task.encrypted || node.description.host.encrypts,
@@ -38,8 +39,11 @@ fn passes(filter: Filter, task: &Requirements<'_>, node: &Node, info: &NodeInfo)
 fn allows(rule: &VolumeRule, node: &Node, info: &NodeInfo) -> bool {
     match rule {
         VolumeRule::Any => true,
+        // Only the node with the data qualifies, and a `problem` says that even that one takes no
+        // tasks.
         VolumeRule::Pinned { node: pinned, problem, .. } => *pinned == node.id && problem.is_none(),
         VolumeRule::Among { nodes, .. } => nodes.contains(&node.id),
+        // The first task decides the node for all services that share its volumes, so all must fit.
         VolumeRule::Group(group) => {
             let has = &node.description;
             // What the group's own tasks hold is part of its total, so it is not counted twice.

@@ -21,6 +21,7 @@ pub(crate) fn assign(
 ) -> Option<Vec<GenericResource>> {
     let mut given = claim(&spec.resources.reservations.generic, &has.generic, info)?;
     for unit in share(spec, has, info).ok()? {
+        // A task may both reserve a device and request it.
         if !given.contains(&unit) {
             given.push(unit);
         }
@@ -64,7 +65,7 @@ pub(crate) fn may_use(spec: &TaskSpec, kind: &str, name: &str, info: &NodeInfo) 
     if cdi::reserves(spec, kind) {
         return users == 0;
     }
-    // Other tasks may use it too, unless one of them has reserved it.
+    // Without a reservation it can share the unit, provided that all present users only share it too.
     users == info.sharers(kind, name)
 }
 
@@ -84,7 +85,8 @@ pub(crate) fn claim(
         let GenericResource::Discrete { kind, value: amount } = reservation else { return None };
         match left(kind, has, info) {
             Left::Units(mut units) => {
-                // `gpu` and `nvidia.com/gpu` are two kinds with the same units.
+                // `gpu` and `nvidia.com/gpu` are two kinds with the same units, so an earlier
+                // reservation of this task may have taken some.
                 units.retain(|unit| !given.contains(*unit));
                 let count = usize::try_from(*amount).ok()?;
                 if count > units.len() {

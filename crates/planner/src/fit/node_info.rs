@@ -136,6 +136,7 @@ impl NodeSet {
     pub(crate) fn remove_task(&mut self, node: NodeId, task: Use<'_>) {
         let Some(info) = self.nodes.get_mut(&node) else { return };
         info.remove_task(task);
+        // A node without tasks has no entry, as in a node set that is built afresh.
         if info.tasks == 0 {
             self.nodes.remove(&node);
         }
@@ -228,6 +229,7 @@ impl NodeInfo {
         for port in host_ports(&task.template.endpoint.ports) {
             count(&mut self.ports, port, sign);
         }
+        // These include the ports whose numbers the spec has left to the node.
         for port in host_ports(task.bound) {
             count(&mut self.ports, port, sign);
         }

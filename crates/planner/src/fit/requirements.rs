@@ -65,15 +65,17 @@ impl<'a> Requirements<'a> {
 
     /// Whether the node's version knows all settings of the task.
     pub(crate) fn is_known_to(&self, node: &Node) -> bool {
+        // A node's level numbers the settings that its version knows. `LEVEL` is that of this manager.
         let level = node.description.level;
-        // The node has not reported its level, or is as new as this manager.
+        // The node has not reported its level (0), or is as new as this manager.
         if level == 0 || level >= LEVEL {
             return true;
         }
         self.level() <= level
     }
 
-    /// The lowest level that knows the template, and its networks, secrets and configs.
+    /// The lowest feature level that a node needs to know all settings of the template, and of its
+    /// networks, secrets and configs.
     pub(crate) fn level(&self) -> u32 {
         *self.level.get_or_init(|| {
             let networks = networks(self.template, self.view).map(|it| level_of(&it.spec));
@@ -121,6 +123,7 @@ fn plugins<'a>(spec: &'a TaskSpec, view: &'a Snapshot) -> Vec<Needs<'a>> {
             require("Network", network.spec.driver.name.as_str());
         }
     }
+    // `none` turns logging off, and needs no plug-in.
     if let Some(driver) = &spec.log_driver
         && driver.name != "none"
     {

@@ -43,7 +43,9 @@ pub(crate) fn group_refusal<'s>(
     None
 }
 
-/// The candidate that can run these services, and has the fewest of their members and then the fewest tasks.
+/// The candidate that can run the given number of tasks of each service, and has the fewest of their
+/// members and then the fewest tasks. Members are replicas with their own volumes, as in a replicated
+/// database, which should not share a node.
 pub(crate) fn best_node_for(
     view: &Snapshot,
     services: &[(&Service, u64)],

@@ -239,6 +239,7 @@ impl<'a> PlanBuilder<'a> {
     /// Keeps new tasks of the service in state NEW. The service is planned again when its
     /// dependency makes progress.
     pub(crate) fn hold_back(&mut self, service: ServiceId, unmet: UnmetDependency) {
+        // Progress of a deployment doesn't make the planner look at the service, so it polls.
         if unmet.is_of_release {
             self.wake(service, self.now.after(RELEASE_POLL));
         }
@@ -297,6 +298,7 @@ impl<'a> PlanBuilder<'a> {
     /// cluster's clock runs 10 % slower while it is ahead.
     pub(crate) fn cluster_time(&self, at: Timestamp) -> ClusterTime {
         let wall_wait = at.since(self.wall());
+        // It slows down only until the wall clock has caught up.
         let slowdown = (wall_wait / 10).min(self.clock_ahead);
         self.now.after(wall_wait - slowdown)
     }
@@ -310,6 +312,7 @@ impl<'a> PlanBuilder<'a> {
         mut expect: Vec<Expect>,
         changes: Vec<Change>,
     ) -> Option<usize> {
+        // `?` drops the group if it would stop too many members of a service at once.
         expect.extend(self.within_budget(&changes)?);
         // Leave room for the change that the scheduler may add. The cap lets a huge group fit an empty plan.
         let cost = (changes.len() + 1).min(MAX_CHANGES);
@@ -318,7 +321,8 @@ impl<'a> PlanBuilder<'a> {
             return None;
         }
         self.change_count += cost;
-        // Exclude the new task, because later stages only know tasks from the snapshot.
+        // Keep later stages from deciding on these tasks. They only know tasks from the snapshot, so a
+        // task that this group creates needs no mark.
         let created = changes.iter().find_map(|change| match change {
             Change::CreateTask(new) => Some(new.id),
             _ => None,
@@ -339,7 +343,8 @@ impl<'a> PlanBuilder<'a> {
     fn within_budget(&mut self, changes: &[Change]) -> Option<Vec<Expect>> {
         let view = self.view;
         if let Ok(expectations) = check_disruption(view, changes, self.now) {
-            // The snapshot does not show what earlier groups of this plan do to the members.
+            // The check has read the snapshot. If an earlier group of this plan changes a member that
+            // it counted as available, its answer no longer holds.
             let is_outdated = expectations.iter().any(|expect| self.has_changed(expect.object));
             if !is_outdated {
                 return Some(expectations);
@@ -439,6 +444,7 @@ impl<'a> PlanBuilder<'a> {
             task: waiting.task,
             node: node.id,
             primary: waiting.primary,
+            // Tells the node whether to stop a sidecar after its primary instead of before it.
             outlives_primary: service.is_some_and(|it| {
                 sidecars::outlives_primary(self.view, it, &waiting.template.spec)
             }),

@@ -27,9 +27,10 @@ pub(crate) fn release_devices(builder: &mut PlanBuilder<'_>) {
         let mut expect = vec![builder.unchanged(node.id)];
         if let Some(service) = view.service_by_name(&tie.service) {
             expect.extend(decided_service(service));
-            // A tie has no event that would mark the service.
+            // Changing a tie causes no event, so the service must be planned again explicitly.
             builder.wake(service.id, builder.now);
         }
+        // A tie without folders no longer binds the service to a node.
         let freed = Box::new(FolderTie { folders: Vec::new(), ..tie.clone() });
         let about = ObjectId::Node(node.id);
         builder.decide(Reason::NodeInvalid, about, expect, vec![Change::SetFolderTie(freed)]);

@@ -89,15 +89,17 @@ pub fn plan_restore<'a>(
             all.push(Candidate { name, record, under_name, own });
         }
     }
-    // A volume that a drill empties must not take part in the restore of its group, so it comes last.
+    // Volumes without a snapshot come last. A drill starts them empty, which must not interfere with
+    // the restore of the volumes that are mounted with them.
     all.sort_by_key(|volume| volume.own.is_empty());
     all.iter()
         .map(|volume| VolumeRestore { name: volume.name, source: volume.source(&all, is_drill) })
         .collect()
 }
 
-/// Whether a snapshot is of this volume, and not of one that was reset or removed before the state
-/// was `written_at`. `cataloged` is the volume's id in the newest catalog.
+/// Whether a snapshot under the volume's name holds this volume's data, and not that of a volume that
+/// was reset or removed before `written_at`, the last write in the restored state. `record` is the
+/// volume in that state, and `cataloged` its id in the newest catalog.
 fn has_data_of(
     snapshot: &BackupSnapshot,
     record: Option<&Volume>,
@@ -105,7 +107,8 @@ fn has_data_of(
     written_at: SystemTime,
 ) -> bool {
     if let Some(volume) = record {
-        // After a reset, the snapshots of the earlier generations no longer count.
+        // The snapshot is of this very volume. If a user has reset the volume (`Empty`), the snapshots
+        // from before the reset have a lower generation, and no longer count.
         if volume.id.as_str() == snapshot.volume {
             return volume.copy != CurrentCopy::Empty || snapshot.generation >= volume.generation;
         }
@@ -113,12 +116,14 @@ fn has_data_of(
         if volume.stack != snapshot.stack {
             return false;
         }
-        // The snapshot is of another volume of this name, which `check_origin` reports.
+        // The stack has had another volume of this name. Its snapshot stays a candidate, and
+        // `check_origin` tells the user about the mismatch.
         if volume.copy.has_data() {
             return true;
         }
     }
-    // The state knows no data under the name, so only a volume that got its data later counts.
+    // The state knows no data under the name, so only a volume that got its data after the state was
+    // saved counts: the newest catalog lists it, or the snapshot is at least as new as the state.
     cataloged == Some(&snapshot.volume) || snapshot.time >= written_at
 }
 
@@ -126,7 +131,8 @@ impl<'a> Candidate<'a, '_> {
     /// Chooses this volume's snapshot, or says why it gets none. `all` are the volumes of the restore.
     fn source(&self, all: &[Self], is_drill: bool) -> RestoreSource<'a> {
         let Some(newest) = self.own.last().copied() else {
-            // Backups that have vanished must fail the drill.
+            // A drill may start a volume empty only if it never had a backup. Backups that have
+            // vanished must fail the drill.
             let was_never_saved = self.under_name.is_empty()
                 && self.record.is_some_and(|it| it.volume.activity.last_backup.is_none());
             return if is_drill && was_never_saved {
@@ -135,6 +141,8 @@ impl<'a> Candidate<'a, '_> {
                 RestoreSource::NoBackup
             };
         };
+        // The newest snapshot has only a folder. An older, whole one would silently lose the writes
+        // since.
         if !self.is_restorable() {
             return RestoreSource::OnlyFolder(newest);
         }
@@ -147,12 +155,14 @@ impl<'a> Candidate<'a, '_> {
         }
     }
 
-    /// Whether a restore or a failover has abandoned the data that the snapshot shows.
+    /// Whether the snapshot shows writes that the volume has since discarded, because a restore or a
+    /// failover took it back to an earlier state.
     fn has_abandoned(&self, snapshot: &BackupSnapshot) -> bool {
         let Some(record) = self.record else { return false };
         let started =
             Timestamp(0).after(snapshot.time.duration_since(UNIX_EPOCH).unwrap_or_default());
-        // A dump shows no single moment, so the start of its backup counts.
+        // A database dump has no `taken`, as it shows no single moment. The start of its backup counts
+        // then.
         let taken_at = snapshot.taken.as_ref().map_or(started, |span| *span.start());
         Lineage::of(record.volume).has_abandoned(taken_at)
     }
@@ -186,6 +196,7 @@ impl<'a> Candidate<'a, '_> {
         while let Some(member) = unvisited.pop() {
             for other in all {
                 let Some(record) = other.record else { continue };
+                // One task mounts both volumes if they belong to the same slot of a common service.
                 let shares_task = record.volume.slot == member.volume.slot
                     && record.services.iter().any(|it| member.services.contains(it));
                 if shares_task && names.insert(other.name) {
@@ -196,7 +207,9 @@ impl<'a> Candidate<'a, '_> {
         names
     }
 
-    /// Checks whether the user may expect data of another origin than the `chosen` snapshot has.
+    /// Checks whether the user may expect other data than the `chosen` snapshot has. A snapshot's
+    /// origin is its volume's id and lineage, which changes when a reset or an import replaces the
+    /// data.
     fn check_origin(&self, chosen: &'a BackupSnapshot) -> RestoreSource<'a> {
         let origin = chosen.origin();
         if self.records_other_origin(chosen) {
@@ -236,6 +249,7 @@ pub fn catalog_source<'s>(
     let saved_since_restore = all.iter().find(|backup| {
         backup.id == last_saved && backup.time > restored.time && backup.cluster != restored.cluster
     });
+    // `None` until the restored cluster has saved a backup. No backup is excluded then.
     let new_cluster_id = saved_since_restore.map(|backup| &backup.cluster);
     let of_other_clusters = all.iter().filter(|backup| Some(&backup.cluster) != new_cluster_id);
     of_other_clusters.max_by_key(|backup| backup.time).unwrap_or(restored)

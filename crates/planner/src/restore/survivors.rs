@@ -48,6 +48,8 @@ impl<'a> SurvivorSearch<'a> {
         let connected = || self.nodes.iter().filter(|it| it.has_reported());
         let reporting = connected().filter(|it| it.volume(self.name).is_some());
         let holders: Vec<&Node> = reporting.chain(self.local_holder).collect();
+        // The restored state doesn't know the volume, so any node that has one of that name has the
+        // data.
         let Some(RecordedVolume { volume, is_standby_usable, .. }) = self.record else {
             return holders.first().copied().map(Survivor::UnrecordedCopy);
         };
@@ -91,5 +93,7 @@ pub fn unreported_address<'n>(
 /// volume stays as it is.
 #[must_use]
 pub fn has_new_copy(volume: &Volume, point: &RestorePoint) -> bool {
+    // Versions are log indexes, so a higher one means a change after the restore. `Initial` is a volume
+    // that no task has used yet, so nobody has chosen a copy for it.
     volume.meta.spec_version > point.index && volume.copy != CurrentCopy::Initial
 }

@@ -25,7 +25,8 @@ pub fn constraints_to_waive(
     let mut guards = Vec::new();
     for spec in specs {
         let texts = &spec.task.placement.constraints;
-        // These constraints may keep the service with data that no backup has.
+        // These constraints may keep the service on the node with data that no backup has. Waiving them
+        // would start it empty, which only a drill accepts.
         if !is_drill && !unsaved_data(spec, volumes).is_empty() {
             guards.extend(texts.iter().filter_map(parse));
         }
@@ -34,7 +35,8 @@ pub fn constraints_to_waive(
         if suitable.iter().any(|node| node.has_reported()) {
             continue;
         }
-        // A service that had no node before stays without one. A drill knows no former nodes.
+        // A service that had no suitable node before the loss stays without one. A drill's cluster
+        // lacks the former nodes, so it cannot tell, and waives the constraints anyway.
         if suitable.is_empty() && !is_drill {
             continue;
         }
@@ -58,6 +60,7 @@ pub fn unsaved_data(spec: &ServiceSpec, volumes: &[RecordedVolume<'_>]) -> Vec<S
 /// unsaved data, which a waiver would start empty.
 fn may_waive(constraint: &Constraint, guards: &[Constraint]) -> bool {
     match constraint.key {
+        // The image may not run on another platform, and an unknown key matches no node at all.
         Key::PlatformOs | Key::PlatformArch | Key::Unknown(_) => false,
         // A role selects no particular host.
         Key::NodeRole => true,

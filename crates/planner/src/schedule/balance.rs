@@ -50,6 +50,7 @@ impl Goal {
     /// `None` while no task may move.
     pub(crate) fn of(view: &Snapshot, now: ClusterTime) -> Option<Self> {
         let spec = &view.cluster()?.spec;
+        // `rebalance` is the number of tasks that may move at once; 0 turns continuous rebalancing off.
         if spec.rebalance > 0 {
             return Some(Self::Even);
         }
@@ -60,7 +61,8 @@ impl Goal {
         let mut arrivals = BTreeMap::new();
         for node in view.nodes() {
             let Some(arrived_at) = arrival(node) else { continue };
-            // The scheduler has already spread the services that came after a node.
+            // The node was there before any service, so the scheduler has already spread them all onto
+            // it.
             if arrived_at <= first_service_at {
                 continue;
             }
@@ -213,7 +215,8 @@ impl<'v> Balance<'v> {
                 }
                 continue;
             }
-            // A newer task that has ended found no room on the other node.
+            // The slot has a newer task that is no longer live: an earlier move found no room on the
+            // other node.
             if slot.last().is_some_and(|newest| newest.id != task.id) {
                 continue;
             }
@@ -284,7 +287,8 @@ impl<'v> Balance<'v> {
         let open: Vec<&'v Arc<Node>> =
             self.view.nodes().filter(|node| node.takes_tasks()).collect();
         let found = self.services.values().filter_map(|placed| self.next_of(placed, &open));
-        // Spreading a service comes before the totals. Then the largest difference wins.
+        // Spreading a service comes before the totals. Then the largest difference wins, and the task
+        // id breaks ties.
         found.max_by_key(|next| {
             let spreads_service = next.evens != Evens::Nodes;
             let [source, target] = next.tasks;
@@ -295,7 +299,8 @@ impl<'v> Balance<'v> {
     /// The best move of a service to one of the `open` nodes.
     fn next_of(&self, placed: &Placed<'v>, open: &[&'v Arc<Node>]) -> Option<Move<'v>> {
         let spread = Spread::of(self.view, placed);
-        // As the scheduler ranks the nodes.
+        // Rank the nodes as the scheduler does: by their branches' tasks, the service's tasks, then all
+        // tasks.
         let rank = |node: &&'v Arc<Node>| {
             (spread.loads(node), placed.on(node.id), self.total(node.id), node.id)
         };
@@ -303,7 +308,8 @@ impl<'v> Balance<'v> {
         let mut sources: Vec<&'v Arc<Node>> = sources.collect();
         sources.sort_by_cached_key(|node| Reverse(rank(node)));
         if spread.levels.is_empty() {
-            // If the fullest node keeps its tasks, so do the others.
+            // Without placement preferences, if no task should leave the fullest node, none should
+            // leave another.
             sources.truncate(1);
         }
         let mut targets = open.to_vec();
@@ -329,8 +335,8 @@ impl<'v> Balance<'v> {
         None
     }
 
-    /// What a move between two nodes makes more even; `None` if the cluster becomes less even. The
-    /// most important number that changes decides.
+    /// What a move from `nodes[0]` to `nodes[1]` makes more even, with the two counts before the move;
+    /// `None` if it gains nothing. The most important number that changes decides.
     fn gain(
         &self,
         placed: &Placed<'v>,
@@ -344,6 +350,7 @@ impl<'v> Balance<'v> {
         let of_service = (Evens::Service, nodes.map(|node| placed.on(node.id)));
         let total = (Evens::Nodes, nodes.map(|node| self.total(node.id)));
         for (evens, [source, target]) in labels.chain([of_service, total]) {
+            // The counts differ by two or more, so the move brings them closer.
             if source > target + 1 {
                 return Some((evens, [source, target]));
             }

@@ -77,6 +77,7 @@ pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdic
             Some(filter) => refusal_detail(view, filter, &requirements, node, info),
             None => rank(&requirements, info, avoided.failures_on(node.id)),
         };
+        // The task's own node is reported as such, even if a filter would exclude it now.
         let verdict = if task.may_run() && task.node == Some(node.id) {
             Verdict::Assigned
         } else {

@@ -105,6 +105,7 @@ pub(super) fn find<'v>(
     }
     let service = waiting.template.service?;
     let nodes: BTreeSet<NodeId> = match waiting.node {
+        // The task of a global service or a sidecar has no choice of nodes.
         Some(preset) => [preset].into(),
         None => {
             let slot = view.tasks_in_slot(&service, waiting.slot);

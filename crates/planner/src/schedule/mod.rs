@@ -69,6 +69,8 @@ pub(crate) fn place(
     mut waiting: Vec<PendingTask>,
 ) {
     refuse_isolation_breaches(builder, &mut waiting);
+    // The services that are failing over, each with its target node and the number of tasks missing
+    // there.
     let awaited =
         if waiting.is_empty() { BTreeMap::new() } else { awaited_tasks(builder.view, builder.now) };
 
@@ -134,7 +136,7 @@ fn place_group(
 ) {
     let view = builder.view;
     let Some(first) = group.first() else { return };
-    // The tasks have sidecars, which will need room on the same nodes.
+    // The tasks have sidecars, which will need room on the node that is chosen now.
     if first.node.is_none() && is_primary(view, &first.template.service_annotations) {
         for waiting in group {
             sidecars::place_primary(builder, charges, failures, waiting);
@@ -339,6 +341,7 @@ fn spread(
         placed += 1;
     }
 
+    // The remaining tasks may still fit where their predecessors will free resources.
     let mut without_node = Vec::new();
     for waiting in &tasks[placed..] {
         if !take_over(builder, charges, requirements, waiting, ASSIGNED) {

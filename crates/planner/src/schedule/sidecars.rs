@@ -29,6 +29,7 @@ pub(super) fn bind(builder: &mut PlanBuilder<'_>, waiting: Vec<PendingTask>) -> 
         }
         match primary_task(view, &task) {
             Ok(primary) => {
+                // The sidecar's data may be on another node than its primary.
                 if may_have_volumes(view, &task.template) || has_folders(&task.template) {
                     follow_volumes(builder, primary);
                 }
@@ -52,8 +53,9 @@ fn follow_volumes(builder: &mut PlanBuilder<'_>, primary: &Task) {
     }
     let Some(service) = root.service().and_then(|id| view.service(&id)) else { return };
     let rule = TaskVolumes::of(view, &root.template, root.slot, &builder.bindings).rule;
+    // A restart only helps if the data is on one node, and that node takes tasks.
     let VolumeRule::Pinned { node, problem: None, .. } = rule else { return };
-    // The task belongs to its node, or already is where the data is.
+    // A global task cannot move, and one that is on the node with the data need not.
     if root.template.global || root.node == Some(node) {
         return;
     }
@@ -81,7 +83,7 @@ pub(super) fn place_primary(
     let view = builder.view;
     let earlier_charges = charges.made.len();
     volumes::place(builder, charges, failures, waiting);
-    // If the task got a node, it is the next entry.
+    // `made` lists the tasks placed in this round. It has grown only if this task got a node.
     let Some(node) = charges.made.get(earlier_charges).map(|charge| charge.node) else { return };
     let Some(service) = waiting.template.service.and_then(|id| view.service(&id)) else { return };
     for sidecar in sidecars::family(view, service).into_iter().filter(|it| it.id != service.id) {
@@ -144,8 +146,9 @@ fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Tas
         };
         return Ok(task.as_ref());
     }
-    // During an update of the primary, the task that serves comes before its successor. A job takes an
-    // updated one, which stays.
+    // Prefer a task on a node that is up, then one in the same slot. During an update of the primary,
+    // the task that serves has a higher desired state than its waiting successor. Among the rest, a job
+    // takes an updated one, which stays.
     let best = live.max_by_key(|task| {
         (!view.is_lost(task), task.slot == waiting.slot, task.desired, task.is_up_to_date(primary))
     });

@@ -32,6 +32,8 @@ pub(super) fn is_resident(
     }
     let view = builder.view;
     let template = &waiting.template;
+    // The task's preset node, or else the node with its data, or else the one on which its slot last
+    // ran.
     let home = waiting.node.or_else(|| {
         let volumes = TaskVolumes::of(view, template, waiting.slot, &builder.bindings);
         match volumes.rule {
@@ -103,8 +105,9 @@ pub(super) fn place(
     spread(builder, charges, failures, &requirements, std::slice::from_ref(waiting));
 }
 
-/// Limits a member without data to the suitable nodes that have no other member; `None` without such a node.
-/// Spreading alone counts tasks, and so misses the members that do not run now.
+/// Limits a member without data to the suitable nodes that have no other member; `None` without such a
+/// node. Members are replicas with their own volumes, as in a replicated database. Spreading alone
+/// counts tasks, and so misses the members that do not run now.
 fn apart_from_members(
     builder: &PlanBuilder<'_>,
     charges: &Charges<'_>,
@@ -127,6 +130,7 @@ fn apart_from_members(
             && first_refusal(&requirements, node, charges.node_set.info(node.id)).is_none()
     });
     let nodes: BTreeSet<NodeId> = suitable.map(|node| node.id).collect();
+    // The rule names a volume only for its message to the user, so any of them will do.
     let volume = volumes.mounts.first()?.name.clone();
     (!nodes.is_empty()).then_some(VolumeRule::Among { volume, nodes })
 }
@@ -143,7 +147,7 @@ fn create_volumes(builder: &mut PlanBuilder<'_>, waiting: &PendingTask, volumes:
         }
         let volume = new_volume(view, builder.volume_id(), &mounter, waiting.slot, mount);
         let about = ObjectId::Volume(volume.id);
-        // A rejected group makes the planner look at the objects of its expectations again.
+        // Expect the service, so that the planner looks at it again if this group is rejected.
         let service = template.service.and_then(|id| view.service(&id));
         let expect = service.map(|service| Expect {
             object: ObjectId::Service(service.id),

@@ -36,6 +36,7 @@ fn check_replicas(
     new: &ServiceSpec,
 ) -> Result<(), SidecarRefusal> {
     let Some(primary) = chain(view, new).first().copied() else { return Ok(()) };
+    // Global services and jobs have no number of replicas to compare.
     let (Some(wanted), Some(limit)) = (replicas(new), replicas(&primary.spec)) else {
         return Ok(());
     };
@@ -65,6 +66,7 @@ fn fault_as_sidecar(view: &Snapshot, spec: &ServiceSpec) -> Option<SidecarRefusa
     let Some(primary) = primaries.first() else {
         return Some(SidecarRefusal::NoPrimary { primary: name.to_owned() });
     };
+    // One of the service's direct or indirect primaries is a sidecar of the service itself.
     if primaries.iter().any(|above| above.spec.task.is_sidecar_of(&spec.annotations.name)) {
         return Some(SidecarRefusal::Cycle { primary: name.to_owned() });
     }
@@ -153,7 +155,9 @@ fn order_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String>
 
 /// Warns if a sidecar without host access could get it through the processes of its primary.
 fn host_access_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
+    // `pid: service:NAME` puts the sidecar into the PID namespace of its primary.
     let joins_pid = service_of(&sidecar.task.container()?.pid).is_some();
+    // A sidecar with host access of its own gains nothing from the primary's processes.
     if !joins_pid || !service_host_access(sidecar).is_empty() {
         return None;
     }

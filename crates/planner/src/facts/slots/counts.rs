@@ -70,6 +70,7 @@ impl<'v> ServiceSlots<'v> {
 
     /// See [`TaskCounts::desired`].
     fn desired_tasks(&self) -> u64 {
+        // After `swarm stack stop` no task should run. A job still shows the completions that it needs.
         if self.service.is_stopped() && self.service.job.is_none() {
             return 0;
         }

@@ -34,7 +34,7 @@ pub(crate) fn standing(
 ) -> Eligibility {
     let Some(node) = node else { return Eligibility::Gone };
     let availability = node.spec.availability;
-    // The node may come back with its task.
+    // A node that is down may come back with its task, unless it has also been drained.
     if node.status.state == NodeState::Down
         && matches!(availability, Availability::Active | Availability::Pause)
     {
@@ -72,7 +72,7 @@ pub(crate) fn global_slots(view: &Snapshot, service: &Service) -> Option<BTreeSe
     may_return.then(BTreeSet::new)
 }
 
-/// The constraints of the service's current spec, with those of its sidecars.
+/// The constraints of the service's current spec. A global sidecar also has those of its primaries.
 pub(super) fn constraints_of(view: &Snapshot, service: &Service) -> Constraints {
     Constraints::read(&sidecars::constraints(view, &service.spec))
 }

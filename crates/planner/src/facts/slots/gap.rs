@@ -126,6 +126,7 @@ impl<'v> ServiceSlots<'v> {
         let gaps = self.all.iter().filter_map(|slot| Some((slot, self.gap(slot, now)?)));
         // `false` sorts first, so faults come before expected gaps.
         let worst = gaps.min_by_key(|(_, gap)| (gap.obstacle.is_expected(), gap.since))?;
+        // A gap doesn't matter if it is in a surplus slot, as during a scale-down.
         if self.without_gap(now) >= self.desired {
             return None;
         }
@@ -172,6 +173,8 @@ impl<'v> ServiceSlots<'v> {
             return gap(self.service.started_at, Obstacle::Starting(task));
         }
         if let Some(attempt) = last_attempt(tasks, task) {
+            // `attempt` is the last task that ran or ended by itself. `next` is its successor, if it
+            // has one.
             let next = (task.id != attempt.id).then_some(task);
             // Once the next task has run, an earlier failure is over.
             let has_recovered = next.is_some_and(Task::has_run);
@@ -188,6 +191,7 @@ impl<'v> ServiceSlots<'v> {
                 return None;
             }
         }
+        // The task's node went down before it reported the task's end.
         if view.is_lost(task) && task.may_run() {
             return gap(task.meta.updated_at, Obstacle::NodeDown);
         }
@@ -205,7 +209,8 @@ impl<'v> ServiceSlots<'v> {
 
     /// The tasks whose end the slot's `task` may have to wait for; none once it has started.
     fn awaited_by(&self, slot: &Slot<'v>, task: &'v Task) -> Vec<&'v Task> {
-        // A sidecar waits in the state STARTING until its primary runs.
+        // A sidecar waits in the state STARTING until its primary runs, so it counts as started only
+        // once its primaries may have processes too.
         let is_started =
             task.wanted() && sidecars::task_chain(self.view, task).all(Task::may_have_process);
         if is_started { Vec::new() } else { self.with_primaries(slot) }
@@ -218,7 +223,8 @@ impl<'v> ServiceSlots<'v> {
         if !is_waiting || task.status.fault.is_none() {
             return false;
         }
-        // A task that stops may hold the port or the memory that its successor needs.
+        // Another task of the slot that is still on a node may hold the port or the memory that this
+        // one needs.
         !slot.tasks.iter().any(|other| other.may_run() && !self.view.is_lost(other))
     }
 

@@ -65,7 +65,8 @@ pub(crate) struct Drain<'v> {
 }
 
 impl<'v> Drain<'v> {
-    /// `None` unless the task was ordered to stop, and has a grace period or a shutdown delay.
+    /// `None` unless the task may have started, was ordered to stop, and has a grace period or a
+    /// shutdown delay. Nobody waits for a task on a lost node, so that has no drain either.
     pub(crate) fn of(view: &'v Snapshot, task: &'v Task) -> Option<Self> {
         if task.wanted() || !task.may_have_started() || view.is_lost(task) {
             return None;
@@ -75,6 +76,7 @@ impl<'v> Drain<'v> {
             return None;
         }
         let limit = task.desired_since.after(time.saturating_add(STOP_MARGIN));
+        // A task that has ended early ends its drain with its last report.
         let ends = if task.may_run() { limit } else { limit.min(task.status.applied_at) };
         Some(Self { view, task, ends })
     }

@@ -60,6 +60,8 @@ impl<'v> ServiceSlots<'v> {
         let is_relevant =
             |task: &&Task| task.desired < TaskState::Remove && task.job_iteration == iteration;
         let mut all = group(tasks.filter(is_relevant));
+        // Tasks of one spec version share the result, so each version is compared with the current spec
+        // once.
         let mut versions = BTreeMap::new();
         for task in all.iter().flat_map(|slot| &slot.tasks) {
             versions
@@ -72,6 +74,7 @@ impl<'v> ServiceSlots<'v> {
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { .. } => service.completions(),
             ServiceMode::Global | ServiceMode::GlobalJob => {
+                // `None` means that no node satisfies the service's requirements.
                 let placement = global_slots(view, service);
                 is_unplaced = placement.is_none();
                 let nodes = placement.unwrap_or_default();
@@ -101,7 +104,8 @@ impl<'v> ServiceSlots<'v> {
                 let node = task.node.and_then(|id| self.view.node(&id));
                 node.is_some_and(|node| constraints_of(self.view, self.service).met_by(node))
             }
-            // A rotated secret or config does not make finished work run again.
+            // The spec has changed, or the task is in none of these slots. It stays only if it has
+            // completed and just a secret or config was rotated since: finished work doesn't run again.
             Some(SpecDiff::More) | None => task.has_finished_before_rotation(self.service),
         }
     }
@@ -225,6 +229,8 @@ impl<'v> ServiceSlots<'v> {
         if last.wanted() && last.has_failed() {
             return None;
         }
+        // The task has exited by itself, and the managers have stopped it or wanted it to run only
+        // once.
         let stays_ended = last.desired >= TaskState::Complete && last.ended_by_itself();
         (stays_ended || restart::stays_interrupted(last)).then_some(last)
     }
@@ -248,6 +254,8 @@ pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
         return false;
     }
     let slots = ServiceSlots::of(view, service);
+    // Each slot has completed or given up. A serving slot is ready too, but the last check rules that
+    // out.
     let are_slots_done =
         slots.ready() >= slots.desired || slots.exhausted().count() as u64 >= slots.desired;
     are_slots_done && view.tasks_of_service(&service.id).all(|task| task.status.state.is_terminal())

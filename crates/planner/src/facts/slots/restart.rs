@@ -41,6 +41,7 @@ fn run_of(task: &Task) -> Run {
 fn policy(template: &Template) -> RestartPolicy {
     let policy = template.spec.restart.clone();
     let is_scheduled = template.service_annotations.fields.schedule.is_some();
+    // 0 means no limit. `max_attempts` counts restarts, so the first attempt is subtracted.
     if is_scheduled && policy.max_attempts == 0 {
         RestartPolicy { max_attempts: DEFAULT_ATTEMPTS - 1, window: Duration::ZERO, ..policy }
     } else {
@@ -63,12 +64,14 @@ impl Attempts {
     fn of(slot: &[&Task], run: Run) -> Self {
         let mut attempts = Self::default();
         for task in slot.iter().filter(|task| run_of(task) == run) {
-            // The task remembers earlier attempts whose tasks may have been deleted.
+            // The task remembers earlier attempts whose tasks may have been deleted. They include those
+            // counted so far, so the greater record is taken instead of the sum.
             let remembered =
                 Self { count: task.earlier_attempts, starts: task.earlier_starts.clone() };
             attempts = attempts.max(remembered);
             if ended_without_dependency(task) {
-                // The outage may also have caused the failures before the managers noticed it.
+                // A service that this one depends on was away. That outage may also have caused the
+                // earlier failures, before the managers noticed it, so the count starts again.
                 attempts = Self::default();
             } else if uses_attempt(task) {
                 attempts.count += 1;
@@ -122,9 +125,11 @@ pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
         return true;
     }
     let policy = policy(&task.template);
-    // The policy restarts nothing, but it may replace a task that its node has cut off.
+    // The policy restarts nothing, but `replace_lost` replaces a task that its node has cut off.
     if policy.condition == RestartCondition::None {
         let is_cut_off = !task.status.state.is_terminal() || task.was_interrupted();
+        // A job's task that may have started could have done its work already, and must not do it
+        // twice.
         let repeats_run = task.job_iteration.is_some() && task.may_have_started();
         return policy.replace_lost && is_lost && is_cut_off && !repeats_run;
     }
@@ -132,7 +137,8 @@ pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
     if !policy.condition.follows(task.status.state == TaskState::Complete) {
         return false;
     }
-    // The attempts have no limit, or this end uses none.
+    // The attempts have no limit, or the task's node or a lack of host memory ended it, which uses
+    // none.
     if policy.max_attempts == 0 || task.was_interrupted() || is_host_oom(task) {
         return true;
     }
@@ -175,6 +181,7 @@ pub(crate) fn was_cancelled(task: &Task) -> bool {
 
 /// True if a drain or a node outage ended the task's process, whether or not the managers ordered the stop.
 pub(crate) fn was_cut_off(task: &Task) -> bool {
+    // The managers stopped the task because its node is down, drained or removed.
     let is_ordered = task.status.state == TaskState::Shutdown
         && task.desired_reason == Some(Reason::NodeInvalid);
     (is_ordered || task.was_interrupted()) && task.may_have_started()
@@ -185,7 +192,8 @@ pub(crate) fn stays_interrupted(task: &Task) -> bool {
     if task.wanted() || !task.was_interrupted() {
         return false;
     }
-    // A global service gets a new task on a node that returns after a drain.
+    // A global task that was stopped for another reason than its own end, such as a drain, gets a
+    // successor when its node returns.
     if task.template.global && task.desired_reason != Some(Reason::TaskEnded) {
         return false;
     }
@@ -220,7 +228,9 @@ pub(crate) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
         Some(Reason::Drained | Reason::Restarted | Reason::VolumeOperation) => true,
         // Only its restart policy says whether a job may run twice.
         Some(Reason::PrimaryEnded) => task.job_iteration.is_none(),
-        // A task that never ran counts as cancelled, and one that exited in time has done its work.
+        // After `swarm stack stop`, a server that was running comes back. A job follows its restart
+        // policy, a task that never ran counts as cancelled, and one that exited by itself has done its
+        // work.
         Some(Reason::StackStopped) => {
             task.job_iteration.is_none() && task.has_run() && !task.ended_by_itself()
         }

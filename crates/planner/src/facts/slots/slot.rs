@@ -87,6 +87,7 @@ pub(crate) fn has_stopped_slot(view: &Snapshot, service: &Service, now: ClusterT
     }
     let iteration = service.job.map(|job| job.iteration);
     let tasks = view.tasks_of_service(&service.id).filter(|task| task.job_iteration == iteration);
+    // The newest task didn't exit by itself, no task is wanted, and the policy forbids another.
     let is_stopped = |slot: &Slot<'_>| {
         let was_stopped = slot.newest().is_some_and(|task| !task.ended_by_itself());
         was_stopped && slot.wanted().next().is_none() && slot.is_exhausted(now)

@@ -59,6 +59,8 @@ impl<'v> Members<'v> {
         }
         // The new slots of a scale-up have no task yet. A plan fills at most `MAX_CHANGES` of them.
         let count = service.spec.member_count();
+        // The new slots of a scale-up have no task yet, and count as unavailable. A plan fills at most
+        // `MAX_CHANGES` of them, so no more are listed.
         for number in (1..=count).take(slots.len() + MAX_CHANGES) {
             if slots.len() as u64 >= count {
                 break;
@@ -83,6 +85,7 @@ impl<'v> Members<'v> {
             return Some(Absence { slot, node, outlook: Outlook::Lasting, why });
         }
         let (outlook, why) = match healthy {
+            // A healthy task that nothing casts doubt on makes the member available.
             Some(task) => self.doubt(task)?,
             None => self.outage(tasks, node.and_then(|id| self.view.node(&id)).map(AsRef::as_ref)),
         };
@@ -120,6 +123,7 @@ impl<'v> Members<'v> {
         if !is_connected || report_due(view, task, now).is_some() {
             return Some((Outlook::Brief, "awaits a report of its node".to_owned()));
         }
+        // Without a health check, a new task counts only after its monitor period.
         if !is_proven(task) {
             return Some((Outlook::Brief, "has only just started".to_owned()));
         }
@@ -134,6 +138,7 @@ impl<'v> Members<'v> {
         if tasks.iter().any(|task| runs(self.view, task) && task.status.unhealthy) {
             return (Outlook::Lasting, "is unhealthy".to_owned());
         }
+        // The last task to end has failed, and no successor has become healthy since.
         let last_ended = tasks.iter().rfind(|task| task.status.state.is_terminal());
         if last_ended.is_some_and(|task| task.has_failed()) {
             return (Outlook::Lasting, "has failed".to_owned());
@@ -159,6 +164,8 @@ impl<'v> Members<'v> {
             task.status.has_process() || has_exited
         };
         let Some(last) = tasks.iter().rfind(|task| had_process(task)) else { return false };
+        // Only an update, a restart or a newer task in the slot makes this a replacement. A crash
+        // doesn't.
         let was_ordered_to_stop = matches!(
             last.desired_reason,
             Some(Reason::Updated | Reason::Restarted | Reason::Superseded)
@@ -214,17 +221,19 @@ pub(crate) fn runs(view: &Snapshot, task: &Task) -> bool {
     task.wanted()
         && task.status.has_process()
         && !view.is_lost(task)
+        // A sidecar ends with the task that it has joined.
         && task.primary.is_none_or(|id| view.task(&id).is_some_and(|it| sidecars::is_live(it)))
 }
 
-/// Whether an operation that copies `group_size` volumes together freezes the tasks that mount `volume`.
-/// A backup of one folder does not.
+/// Whether an operation that copies `group_size` volumes together must freeze the tasks that mount
+/// `volume`, to get a consistent copy.
 pub(super) fn freezes(
     view: &Snapshot,
     volume: &Volume,
     kind: OperationKind,
     group_size: usize,
 ) -> bool {
+    // A backup policy with a `path` saves only that folder, and freezes nothing.
     let copies_whole_volume = match kind {
         OperationKind::Standby => true,
         OperationKind::Backup => volume.policy().path.is_none(),
@@ -236,7 +245,8 @@ pub(super) fn freezes(
     copies_whole_volume && !is_atomic
 }
 
-/// The number of volumes in a running operation. Each other node counts as one.
+/// The number of volumes in a running operation. Each other node that takes part counts as one volume,
+/// which is enough for [`freezes`]: it only asks whether there are several.
 fn group_size(view: &Snapshot, operation: &Operation) -> usize {
     let on_node = view.volumes_concerning(operation.node).flat_map(|volume| volume.operations());
     let local_volumes = on_node.filter(|other| other.id == operation.id).count();

@@ -54,6 +54,7 @@ impl OverBudget {
         if targets > 1 {
             causes.push(format!("this interrupts {targets} at once"));
         }
+        // The wait lasts as long as the longest absence.
         let outlook = match absent.iter().map(|absence| absence.outlook).max() {
             Some(longest) if targets <= max => longest,
             // No wait helps a disruption that exceeds the budget on its own.
@@ -151,7 +152,8 @@ impl Disruption<'_> {
                 absent.retain(|absence| members.is_being_replaced(absence.slot));
                 absent.is_empty()
             }
-            // Members that also share a volume can only be saved together.
+            // Members that share a volume can only be frozen together for its copy. That may exceed the
+            // budget, provided that all other members are available.
             Impact::Freeze => absent.is_empty(),
             Impact::Stop => false,
         };
@@ -173,6 +175,7 @@ pub fn drain_members(view: &Snapshot, node: NodeId) -> Vec<Change> {
             continue;
         }
         let order = stop_order(task, Reason::Drained);
+        // Tasks without a budget need no order here: the planner stops them once the node is drained.
         let interrupts_member = !targets(view, std::slice::from_ref(&order)).is_empty();
         if interrupts_member {
             orders.push(order);
@@ -228,6 +231,7 @@ pub(crate) fn exhausted(
     let mut absent = Members::of(view, service, now).absent();
     absent.retain(|it| it.outlook == Outlook::Lasting);
     let broken = absent.len() as u64;
+    // The budget has room for one more.
     if broken < service.spec.max_unavailable() {
         return None;
     }

@@ -36,6 +36,8 @@ pub(super) fn targets<'v>(view: &'v Snapshot, changes: &[Change]) -> Vec<Target<
     let mut targets = Vec::new();
     for change in changes {
         match change {
+            // A drain also counts for a task without a process, because no next one can start on that
+            // node.
             Change::SetDesired { task: id, reason: Reason::Drained, .. } => {
                 let Some(task) = view.task(id) else { continue };
                 targets.extend(drained(view, task));
@@ -48,6 +50,8 @@ pub(super) fn targets<'v>(view: &'v Snapshot, changes: &[Change]) -> Vec<Target<
             }
             Change::SetVolumeActivity(id, activity) => {
                 let Some(volume) = view.volume(id) else { continue };
+                // The change also repeats the operations that already run. Only a new one interrupts
+                // members.
                 let starts_freeze = |operation: &Operation| {
                     let is_new = volume.operations().all(|running| running.id != operation.id);
                     is_new && freezes(view, volume, operation.kind, group_size(changes, operation))
@@ -108,6 +112,7 @@ fn is_voluntary(view: &Snapshot, task: &Task, reason: Reason) -> bool {
     if node.status.host_stops {
         return false;
     }
+    // Updates, restarts and all other orders can wait. Only a volume operation may be urgent.
     if reason != Reason::VolumeOperation {
         return true;
     }
@@ -156,7 +161,8 @@ fn impact_of(view: &Snapshot, service: &Service, task: &Task, reason: Reason) ->
     if task.status.is_healthy() || !is_replaced {
         return Impact::Stop;
     }
-    // The task has run with data that its successor would not mount.
+    // The task has run with a volume that its successor would not mount. The member would lose that
+    // data, so this is no repair.
     let mounter = Mounter::of_service(service);
     let is_dropped = |name: &str| !mounter.has_volume(view, name, task.slot);
     if task.has_run() && task.volumes.iter().any(|volume| is_dropped(&volume.mount.name)) {
