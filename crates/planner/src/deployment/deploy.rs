@@ -488,14 +488,21 @@ impl<'a> Candidate<'a> {
         slots.exhausted().next().is_some()
     }
 
+    /// Whether the deploy stores its spec for an existing service.
+    fn writes_spec(&self, present: &Service) -> bool {
+        if self.action == DeployAction::Update {
+            return true;
+        }
+        // Otherwise the specs can only differ in their registry credentials (see `differs`). Those are stored
+        // too, except for a job, which would run again.
+        self.spec != present.spec && !present.spec.mode.is_job()
+    }
+
     /// The changes for an existing service: they write the spec, resume a paused update, and allow an image
     /// that a node has refused.
     fn update(&self, view: &Snapshot, present: &Service, now: ClusterTime) -> Vec<Change> {
-        // Unless the action is `Update`, the specs can only differ in their registry credentials (see
-        // `differs`). Those are stored too, except for a job, which would run again.
-        let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
         let mut changes = Vec::new();
-        if self.action == DeployAction::Update || has_new_login {
+        if self.writes_spec(present) {
             changes.push(Change::UpdateService(present.id, Box::new(self.spec.clone())));
         }
         // The spec starts no new update, so the paused one continues in the same direction.

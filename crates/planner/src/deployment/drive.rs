@@ -281,11 +281,11 @@ impl<'v> Step<'v> {
         if is_healthy && status.is_irreversible {
             status.completed_at.get_or_insert(self.now);
         }
-        status.state = match verdict {
-            Verdict::Healthy if self.rolls_back() => RolloutState::RolledBack,
-            Verdict::Healthy => RolloutState::Healthy,
-            _ if self.rolls_back() => RolloutState::RollingBack,
-            _ => RolloutState::InProgress,
+        status.state = match (is_healthy, self.rolls_back()) {
+            (true, true) => RolloutState::RolledBack,
+            (true, false) => RolloutState::Healthy,
+            (false, true) => RolloutState::RollingBack,
+            (false, false) => RolloutState::InProgress,
         };
         self.status.services[position] = status;
         // The progress deadline starts again whenever the sum over all services reaches a new high.

@@ -1,5 +1,8 @@
 //! The ties to host folders and devices that a deploy writes: to the node where `swarm up` runs, and to the nodes
 //! of `--move-without-data`.
+//!
+//! A tie is the stored record of the node that has a service's host folders and devices. A member here is one
+//! of the services that move together.
 
 use std::collections::BTreeSet;
 use std::path::Path;

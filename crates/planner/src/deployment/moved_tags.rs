@@ -3,6 +3,8 @@
 //! Compose finds that image under the tag on its host. Nodes store images by digest, so here it comes from
 //! the service, from the data that the service mounts, or from the rest of its stack. Otherwise any
 //! deploy could take `image: postgres` to the next major version.
+//!
+//! A tie is the stored record of the node that has a service's host folders and devices.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,8 @@
 //!
 //! It returns to the specs that were in force when the data was saved, whether or not their deployment completed.
 //! Like any rollback it starts no job, but it marks those whose work the data lacks.
+//!
+//! The switch is the Raft write that makes an operation's new copies the current ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

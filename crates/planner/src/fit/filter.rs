@@ -95,14 +95,16 @@ pub(crate) fn unplaced(rule: &VolumeRule, mut refused: Refusals) -> TaskFault {
     // From here on, `refused` counts only the nodes that the volumes allow.
     let excluded_by_volumes = refused.take(Filter::Volume);
     let unsuitable = TaskFault::NoSuitableNode { refused };
+    // The node with the data takes tasks, but another filter excludes it.
+    if let VolumeRule::Pinned { tie, problem: None, .. } = rule {
+        return TaskFault::DataNodeUnsuitable { tie: tie.clone(), cause: Box::new(unsuitable) };
+    }
+    // The volumes are not part of the reason.
+    if excluded_by_volumes == 0 {
+        return unsuitable;
+    }
     match rule {
-        // The node with the data takes tasks, but another filter excludes it.
-        VolumeRule::Pinned { tie, problem: None, .. } => {
-            TaskFault::DataNodeUnsuitable { tie: tie.clone(), cause: Box::new(unsuitable) }
-        }
-        // The volumes are not part of the reason.
-        _ if excluded_by_volumes == 0 => unsuitable,
-        VolumeRule::Any => unsuitable,
+        VolumeRule::Any | VolumeRule::Pinned { problem: None, .. } => unsuitable,
         // The volumes allow no node at all, and the rule says why.
         VolumeRule::Pinned { problem: Some(fault), .. } | VolumeRule::Blocked(fault) => {
             fault.clone()

@@ -141,11 +141,12 @@ fn record(job: &mut JobStatus, outcome: RunOutcome, wall: Timestamp) {
     let mut failures = job.last_run.map_or(0, |last| last.failures);
     let mut succeeded_at = job.last_run.map(|last| last.succeeded_at).unwrap_or_default();
     // A run whose result is corrected counts as one failure at most.
-    let is_counted = job.outcome().is_some_and(|recorded| recorded != RunOutcome::Succeeded);
+    let is_recorded_as_failure =
+        job.outcome().is_some_and(|recorded| recorded != RunOutcome::Succeeded);
     if outcome == RunOutcome::Succeeded {
         failures = 0;
         succeeded_at = wall;
-    } else if !is_counted {
+    } else if !is_recorded_as_failure {
         failures += 1;
     }
     let iteration = job.iteration;

@@ -4,6 +4,8 @@
 //! replaced. Surplus slots lose all of their tasks. An update continues only after that: each round
 //! chooses the surplus slots again, so their replacements in progress could otherwise exceed the
 //! parallelism.
+//!
+//! A member is a replica with its own volumes, as in a replicated database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

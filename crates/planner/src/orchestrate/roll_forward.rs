@@ -41,21 +41,20 @@ pub(super) fn roll_forward(
         obstacle: Some(data_changed(service, volume.name(), &record.image)),
         ..UpdateStatus::new(UpdateState::Paused, now)
     });
-    let changes = match service.previous_spec() {
+    let previous = service.previous_spec();
+    let changes = if previous.is_some_and(|spec| is_same_image(spec.image(), &record.image)) {
         // The previous spec has that image, as after an automatic rollback.
-        Some(previous) if is_same_image(previous.image(), &record.image) => {
-            vec![Change::RollbackService(id, status)]
+        vec![Change::RollbackService(id, status)]
+    } else if is_trusted(view, service, volume, record) {
+        // The current spec gets that image, as after a restore of the managers.
+        let mut spec = Box::new(service.spec.clone());
+        if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+            container.image.clone_from(&record.image);
         }
-        // Otherwise the current spec gets that image, as after a restore of the managers.
-        _ if is_trusted(view, service, volume, record) => {
-            let mut spec = Box::new(service.spec.clone());
-            if let TaskRuntime::Container(container) = &mut spec.task.runtime {
-                container.image.clone_from(&record.image);
-            }
-            let revision = Change::ReviseService(id, spec, RevisionKind::RollForward);
-            vec![revision, Change::SetUpdateStatus(id, status)]
-        }
-        _ => return None,
+        let revision = Change::ReviseService(id, spec, RevisionKind::RollForward);
+        vec![revision, Change::SetUpdateStatus(id, status)]
+    } else {
+        return None;
     };
     // The state may refuse the changes.
     Effect::of(view, &changes).ok()?;

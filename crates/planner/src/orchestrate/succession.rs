@@ -76,14 +76,18 @@ pub(super) const fn next(order: UpdateOrder, new: New) -> Step {
 
 /// State of a task that does not serve reliably yet.
 pub(super) fn progress(task: &Task) -> New {
-    match task.status.state {
-        // The task of a job can end before a manager sees it in state RUNNING.
-        TaskState::Complete => New::Good,
-        state if state < TaskState::Assigned => New::Unplaced,
-        _ if task.desired > TaskState::Ready => New::Started,
-        state if state < TaskState::Ready => New::Placed,
-        _ => New::Ready,
+    let state = task.status.state;
+    // The task of a job can end before a manager sees it in state RUNNING.
+    if state == TaskState::Complete {
+        return New::Good;
     }
+    if state < TaskState::Assigned {
+        return New::Unplaced;
+    }
+    if task.desired > TaskState::Ready {
+        return New::Started;
+    }
+    if state < TaskState::Ready { New::Placed } else { New::Ready }
 }
 
 /// When a task that fails its probe, or is not READY yet, counts as failed; `None` for any other task.

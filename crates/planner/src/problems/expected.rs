@@ -2,6 +2,8 @@
 //!
 //! A failed command has a problem of its own, and its effects are listed at once. Those of a stuck command
 //! are listed when its time is up.
+//!
+//! A round here is a standby round, which sends a volume's changed blocks to its standby copy.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -38,7 +40,7 @@ pub(super) fn has_just_grown(view: &Snapshot, now: ClusterTime) -> bool {
 }
 
 /// Whether the standby copy has this fault only because a command replaces the volume's data.
-pub(super) fn is_standby_fault(
+pub(super) fn is_passing_standby_fault(
     view: &Snapshot,
     volume: &Volume,
     fault: &ProtectionFault,
@@ -46,13 +48,15 @@ pub(super) fn is_standby_fault(
 ) -> bool {
     match fault {
         ProtectionFault::StandbyOverdue { .. } => is_replaced(view, volume, now),
-        ProtectionFault::StandbyIncomplete { cause, .. } => is_blocker(view, volume, cause, now),
+        ProtectionFault::StandbyIncomplete { cause, .. } => {
+            clears_with_next_round(view, volume, cause, now)
+        }
         _ => false,
     }
 }
 
 /// Whether the next standby round, which is on its way, removes this obstacle to a failover.
-pub(super) fn is_blocker(
+pub(super) fn clears_with_next_round(
     view: &Snapshot,
     volume: &Volume,
     blocker: &FailoverFault,

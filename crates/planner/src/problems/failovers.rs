@@ -123,7 +123,7 @@ fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Prob
     // During an outage, `with_outlook` names the obstacle. One that the next standby round removes is normal.
     if status.state == VolumeState::Ready
         && let Some(why) = blocker(view, volume, now)
-        && !expected::is_blocker(view, volume, &why, now)
+        && !expected::clears_with_next_round(view, volume, &why, now)
     {
         all.push(Problem { cause: standby_cause(view, volume), ..problem("no_failover", why) });
     }

@@ -358,13 +358,13 @@ fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
     let name = &service.spec.annotations.name;
     let (why, fault) = paused_by(update);
     let text = format!("the update of service {name} is paused: {why}");
-    let advice = match &update.obstacle {
-        Some(obstacle @ RolloutFault::DataChanged { .. }) => {
-            format!("update the service again; or, {}", obstacle.to_fault().advice)
-        }
+    let advice = if let Some(obstacle @ RolloutFault::DataChanged { .. }) = &update.obstacle {
+        format!("update the service again; or, {}", obstacle.to_fault().advice)
+    } else if service.kind == ServiceKind::OneShot {
         // Its rollback would run the earlier job again, which a restore may have undone.
-        _ if service.kind == ServiceKind::OneShot => "fix the job, and deploy it again".to_owned(),
-        _ => format!("roll back with `swarm service rollback {name}`, or update the service again"),
+        "fix the job, and deploy it again".to_owned()
+    } else {
+        format!("roll back with `swarm service rollback {name}`, or update the service again")
     };
     Some(Problem { fault, ..update_warning(service, &text, advice) })
 }

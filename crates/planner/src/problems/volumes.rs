@@ -1,4 +1,6 @@
 //! Problems of volumes, of their backups and of their copies.
+//!
+//! A round here is a standby round, which sends a volume's changed blocks to its standby copy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +69,7 @@ fn problems_of(view: &Snapshot, observed: &Observations, status: &VolumeStatus) 
         all.push(members::explain_delay(view, observed, volume, Problem { cause, ..problem }));
     }
     let mut standby_faults = status.standby_faults(now);
-    standby_faults.retain(|fault| !expected::is_standby_fault(view, volume, fault, now));
+    standby_faults.retain(|fault| !expected::is_passing_standby_fault(view, volume, fault, now));
     if let Some(problem) = failed(volume, ProblemKind::Standby, &standby_faults) {
         let cause = host_cause.or_else(|| standby_cause(view, volume));
         all.push(members::explain_delay(view, observed, volume, Problem { cause, ..problem }));

@@ -1,4 +1,6 @@
 //! Frees the services that only a device ties to a node that was lost before a restore.
+//!
+//! A tie is the stored record of the node that has a service's host folders and devices.
 
 use swarm_types::object::folder::FolderTie;
 use swarm_types::{Change, ObjectId, Reason};

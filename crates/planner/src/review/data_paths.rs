@@ -96,11 +96,11 @@ impl<'s> PathChange<'s> {
         };
         let mut data = written(now, spec);
         // Compare whole repositories, because `bitnami/redis` keeps its data elsewhere than `redis`.
-        let is_other_layout = |old: &String| repository(old) != repository(spec.image());
+        let is_other_repository = |old: &String| repository(old) != repository(spec.image());
         // Only data that this service has written before counts. Without Compose's rules a missing volume
         // proves nothing, so an image from another repository must have written it.
         data.retain(|mounted| {
-            former_images(mounted).iter().any(|old| has_compose_rules || is_other_layout(old))
+            former_images(mounted).iter().any(|old| has_compose_rules || is_other_repository(old))
         });
         // This very image wrote all of the data, so its paths haven't changed: the user has removed the missing
         // volume. Only a digest proves that it is the same image.

@@ -1,4 +1,6 @@
 //! Names the data that a service no longer finds after a request, as after the rename of a volume.
+//!
+//! A tie is the stored record of the node that has a service's host folders and devices.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -396,14 +398,19 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
     let data = &left.data;
     let service = &old.annotations.name;
     let target = left.target.display();
-    let hint = match data {
-        _ if !left.subpath.is_empty() => format!(", with the subpath {}", left.subpath),
-        _ if has_subpath_now => ", without a subpath".to_owned(),
-        Data::Volume(name) | Data::Unmanaged(name) => {
-            format!(" ({})", how_to_mount(name, old.annotations.stack()))
-        }
-        Data::Path(_) => {
-            ", or stop the service and move the files; if it only reads them, add `:ro`".to_owned()
+    let hint = if !left.subpath.is_empty() {
+        format!(", with the subpath {}", left.subpath)
+    } else if has_subpath_now {
+        ", without a subpath".to_owned()
+    } else {
+        match data {
+            Data::Volume(name) | Data::Unmanaged(name) => {
+                format!(" ({})", how_to_mount(name, old.annotations.stack()))
+            }
+            Data::Path(_) => {
+                ", or stop the service and move the files; if it only reads them, add `:ro`"
+                    .to_owned()
+            }
         }
     };
     let warning = format!(

@@ -122,7 +122,7 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
             Some(old) if !runs_again => written(after, new.id, old),
             _ => BTreeMap::new(),
         };
-        let has_peers = !new.spec.annotations.stack().is_empty() || is_one_off(new);
+        let may_have_peers = !new.spec.annotations.stack().is_empty() || is_one_off(new);
         stacks.insert(new.spec.annotations.stack());
         for data in written(after, new.id, &new.spec).into_keys() {
             if written_before.contains_key(&data) {
@@ -130,7 +130,7 @@ fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
             }
             // On host paths and unmanaged volumes, only writers of the same stack conflict. So a service without
             // a stack is not checked there, unless it is the job of `swarm run --like`.
-            if has_peers || matches!(data, Data::Volume(_)) {
+            if may_have_peers || matches!(data, Data::Volume(_)) {
                 joined.entry(data).or_default().insert(new.id);
             }
         }

@@ -1,4 +1,6 @@
 //! Runs every stage once, in a fixed order, for the marked objects.
+//!
+//! A mark says that an object must be planned again; see `dirty.rs`.
 
 use std::sync::Arc;
 

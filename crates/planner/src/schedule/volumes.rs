@@ -1,5 +1,7 @@
 //! Places a task that has tracked volumes or host folders. Such tasks are placed one by one, because
 //! each slot may have its data on another node.
+//!
+//! A member is a replica with its own volumes, as in a replicated database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,6 +5,8 @@
 //!
 //! An outage of the quorum counts towards the standby copy's age. Heartbeats are not in the log, so a
 //! new leader cannot prove that no other leader extended the lease.
+//!
+//! A member here is one volume of a group: the volumes that must be on one node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

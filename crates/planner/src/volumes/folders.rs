@@ -1,5 +1,8 @@
 //! Keeps the services of `swarm up` with their host folders and devices.
 //!
+//! A tie ([`FolderTie`]) is the stored record of the node that has a service's folders. That node is the
+//! service's home. A service can have a provisional home before its tie is written.
+//!
 //! [`Home::of`] finds the node for the scheduler, for admission and for each message. A deploy records
 //! the first node or a user's move, and `swarm-state` records the node that the scheduler has chosen.
 
@@ -60,11 +63,11 @@ impl<'v> Home<'v> {
         if !user.needs_tie {
             return None;
         }
-        Self::without_tie(user, last_node(view, user)?)
+        Self::provisional(user, last_node(view, user)?)
     }
 
     /// A home on a node that no tie records yet.
-    fn without_tie(user: &FolderUse<'_>, node: &'v Node) -> Option<Self> {
+    fn provisional(user: &FolderUse<'_>, node: &'v Node) -> Option<Self> {
         Self::new(user, Some(node), hostname(node), &[])
     }
 
@@ -284,27 +287,28 @@ pub(super) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Se
     found
 }
 
-/// The rule for services that must share a node, if the folders of one of these `members` have a node or get
-/// one in this plan; `None` otherwise.
+/// The rule for `services` that must share a node, if the folders of one of them have a node or get one in
+/// this plan; `None` otherwise.
 pub(super) fn group_rule(
     view: &Snapshot,
-    members: &[&Service],
+    services: &[&Service],
     suitable: impl Fn(&Node) -> bool,
     new: &NewBindings,
 ) -> Option<VolumeRule> {
-    let users = || members.iter().filter_map(|member| FolderUse::of_spec(&member.spec));
+    let users = || services.iter().filter_map(|service| FolderUse::of_spec(&service.spec));
     if let Some(home) = users().find_map(|user| Home::of(view, &user)) {
         return Some(home.rule(view));
     }
-    // No member is going to get a tie.
-    if !users().any(|user| user.needs_tie) {
+    let will_be_tied = users().any(|user| user.needs_tie);
+    if !will_be_tied {
         return None;
     }
-    let home = users().find_map(|user| {
+    // Until the tie is written, the group follows the first service that has a node to start on.
+    let provisional_home = users().find_map(|user| {
         let node = starting_node(view, &user, &suitable, new)?;
-        Home::without_tie(&user, node)
+        Home::provisional(&user, node)
     })?;
-    Some(home.rule(view))
+    Some(provisional_home.rule(view))
 }
 
 /// A `suitable` node that this plan has chosen for the service. A service that needs no tie may have started

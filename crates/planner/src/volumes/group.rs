@@ -1,5 +1,7 @@
 //! Finds the group of a volume: the `single` volumes that must be on one node with it, because tasks
 //! mount them together, directly or by way of other volumes. Sidecars count as part of their primary.
+//!
+//! The members of a group are its volumes and the services that mount them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! Finds the node with the data of a `single` volume, from the state and the reports of nodes.
+//!
+//! A copy's mark says which volume, generation and revision the copy holds.
 
 use swarm_state::Snapshot;
 use swarm_types::advice::{Advice, Loss, Remedy};

@@ -3,6 +3,8 @@
 //! Services that share a `single` volume form a group, also by way of a third service. The first
 //! task of a group chooses the node for all of them, so their constraints and reservations count. A
 //! service and its sidecars form such a group too.
+//!
+//! A member here is one service of such a group. A [`Tie`] tells the user what keeps a task on a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -367,9 +369,9 @@ fn check_planned(
     paths: &[String],
 ) -> Result<(), ImageVolumeRefusal> {
     let image = |task: &Task| task.spec().container().map(|it| it.image.clone());
-    let has_data = |old: &Task| old.status.has_process() && !old.volumes.is_empty();
+    let has_used_volumes = |old: &Task| old.status.has_process() && !old.volumes.is_empty();
     let mut tasks = view.tasks_in_slot(&mounter.id, task.slot);
-    let replaces_data = tasks.any(|old| has_data(old) && image(old) != image(task));
+    let replaces_data = tasks.any(|old| has_used_volumes(old) && image(old) != image(task));
     if !replaces_data || known_image(view, mounter.id, task.spec()).is_some() {
         return Ok(());
     }

@@ -1,4 +1,6 @@
 //! Advises how to get the data of a volume without its node.
+//!
+//! A member is a replica with its own volumes, as in a replicated database.
 
 use std::collections::BTreeSet;
 
@@ -131,10 +133,10 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
         let Some(recovery) = recovery else { continue };
         // One command recovers a group. A second failover would move the group again.
         let group = VolumeGroup::of(view, volume).volumes.into_iter();
-        let included = group.filter(|member| match recovery {
+        let included = group.filter(|grouped| match recovery {
             Recovery::Standby | Recovery::History(_) => true,
             // The backup of a volume with a path is only a dump.
-            Recovery::Backup => member.policy().path.is_none(),
+            Recovery::Backup => grouped.policy().path.is_none(),
             Recovery::Dump => false,
         });
         covered.extend(included.map(|it| it.id));

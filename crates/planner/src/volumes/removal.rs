@@ -1,4 +1,6 @@
 //! Decides whether a volume may be removed.
+//!
+//! A copy's mark says which volume, generation and revision the copy holds.
 
 use std::sync::Arc;
 

@@ -107,7 +107,7 @@ fn review(
     // Only the first slot gets warnings, and a scale-down can make a later slot the first. So the old spec is
     // checked up to that slot, or its warnings would look new.
     let known = match old {
-        Some(old) => Findings::of(view, id, old, &[], found.last_warned_slot),
+        Some(old) => Findings::of(view, id, old, &[], found.last_slot_to_warn),
         None => Findings::default(),
     };
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
@@ -188,17 +188,17 @@ struct Findings {
     errors: Vec<VolumeRefusal>,
     warnings: Notices,
     /// At least the first slot. The volumes of further slots would repeat its warnings.
-    last_warned_slot: u64,
+    last_slot_to_warn: u64,
 }
 
 impl Findings {
-    /// Checks the spec's volumes in all of its slots, and warns of those up to `last_warned_slot`.
+    /// Checks the spec's volumes in all of its slots, and warns of those up to `last_slot_to_warn`.
     fn of(
         view: &Snapshot,
         id: ServiceId,
         spec: &ServiceSpec,
         declarations: &[Declaration<'_>],
-        last_warned_slot: u64,
+        last_slot_to_warn: u64,
     ) -> Self {
         let mut findings = Self::default();
         let mounter = Mounter::of_spec(id, spec);
@@ -222,13 +222,18 @@ impl Findings {
             None => vec![0],
         };
         let first_slot = slots.first().copied().unwrap_or(0);
-        findings.last_warned_slot = last_warned_slot.max(first_slot);
+        findings.last_slot_to_warn = last_slot_to_warn.max(first_slot);
         findings.anonymous(view, &mounter, first_slot);
         let mut seen = BTreeSet::new();
         for slot in slots {
             findings.in_slot(view, mounter, spec, slot, declarations, &mut seen);
         }
         findings
+    }
+
+    /// False for a slot whose warnings would only repeat those of an earlier one.
+    const fn should_warn_in(&self, slot: u64) -> bool {
+        slot <= self.last_slot_to_warn
     }
 
     /// Checks the volumes of one slot. `seen` collects the names of the checked volumes, so that one which
@@ -277,7 +282,7 @@ impl Findings {
             }
         }
         self.warnings.extend(conversions(view, &mounts));
-        if slot <= self.last_warned_slot {
+        if self.should_warn_in(slot) {
             self.failovers(view, spec, &mounts, &singles);
         }
     }
@@ -292,7 +297,7 @@ impl Findings {
         slot: u64,
     ) {
         let name = &mount.name;
-        if slot <= self.last_warned_slot && !mount.read_only && starts_first(spec) {
+        if self.should_warn_in(slot) && !mount.read_only && starts_first(spec) {
             self.warnings
                 .push(Notice::about(name, |name| stops_first(&Data::Volume(name.to_owned()))));
         }
@@ -441,7 +446,7 @@ impl Findings {
             }
         }
         // A later slot would repeat the warning below.
-        if slot > self.last_warned_slot {
+        if !self.should_warn_in(slot) {
             return;
         }
         // With an automatic failover, the tasks don't wait for a node that is down.

@@ -2,6 +2,8 @@
 //!
 //! Each volume records its own copy, but a failover needs one moment of the whole group. That moment is
 //! incomplete after one volume is replaced, after a volume joins the group, or after a copy is deleted.
+//!
+//! A round here is a standby round, which sends a volume's changed blocks to its standby copy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

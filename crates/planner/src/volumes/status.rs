@@ -209,7 +209,9 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
         (NodeState::Down, _) => VolumeFault::NodeDown { volume, node, remedy },
         (_, Availability::Drain) => VolumeFault::NodeDrained { volume, node, remedy },
         (_, Availability::Pause) => VolumeFault::NodePaused { volume, node, remedy },
-        _ if status.host_stops => VolumeFault::HostStopping { volume, node, remedy },
+        (_, Availability::Active) if status.host_stops => {
+            VolumeFault::HostStopping { volume, node, remedy }
+        }
         (NodeState::Disconnected, _) => VolumeFault::DaemonStopped { volume, node, remedy },
         (NodeState::Unknown | NodeState::Ready, _) => {
             VolumeFault::NodeUnknown { volume, node, remedy }

@@ -95,11 +95,14 @@ impl<'v> Members<'v> {
     /// Why a member on this node is unavailable, as the words after its name; `None` if the node is fine.
     fn node_fault(&self, id: NodeId) -> Option<String> {
         let Some(node) = self.view.node(&id) else { return Some("has lost its node".to_owned()) };
-        let state = match node.status.state {
-            NodeState::Down => "which is down",
-            _ if node.status.host_stops => "whose host shuts down",
-            NodeState::Disconnected => "whose daemon is stopped",
-            NodeState::Unknown | NodeState::Ready => return None,
+        let state = if node.status.state == NodeState::Down {
+            "which is down"
+        } else if node.status.host_stops {
+            "whose host shuts down"
+        } else if node.status.state == NodeState::Disconnected {
+            "whose daemon is stopped"
+        } else {
+            return None;
         };
         Some(format!("is on {}, {state}", hostname(node)))
     }

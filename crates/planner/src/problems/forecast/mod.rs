@@ -1,4 +1,6 @@
 //! Forecasts the effect of losing a host. The real planner decides where tasks go, on a copy of the state.
+//!
+//! A member is a replica with its own volumes, as in a replicated database.
 
 mod simulation;
 

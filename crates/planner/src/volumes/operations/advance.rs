@@ -1,4 +1,6 @@
 //! The leader's part in a running operation: it stops the tasks, and notices lost nodes.
+//!
+//! The switch is the Raft write that makes an operation's new copies the current ones.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! Only a record lets a node remove a copy. A copy whose record is dropped becomes a stale copy, which
 //! `swarm doctor` names and a user removes.
+//!
+//! A copy's mark says which volume, generation and revision the copy holds. A round here is a standby round,
+//! which sends a volume's changed blocks to its standby copy.
 
 use swarm_state::Snapshot;
 use swarm_types::history::{HistorySnapshot, SnapshotReason};

@@ -3,6 +3,8 @@
 //! On several nodes, each phase is a barrier. `Preparing` does the slow work, so that the freeze is short.
 //! `Freezing` ends when all nodes have frozen their tasks and have their snapshots. No task thaws earlier. See
 //! `docs/decisions/0023-stack-restore.md`.
+//!
+//! A member here is one volume of a group: the volumes that must be on one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

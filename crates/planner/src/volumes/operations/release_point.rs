@@ -41,7 +41,7 @@ fn handled(volume: &Volume) -> u64 {
 }
 
 /// The oldest release that waits for a restore point of the volume.
-fn pending(view: &Snapshot, volume: &Volume) -> Option<Release> {
+fn oldest_pending(view: &Snapshot, volume: &Volume) -> Option<Release> {
     // Only volumes with history get restore points, and a drill (a rehearsed cluster restore) takes none.
     if volume.history().is_none() || view.is_drill() {
         return None;
@@ -114,7 +114,7 @@ fn holds_back(view: &Snapshot, volume: &Volume, changed_in: u64) -> bool {
         return true;
     }
     // No restore point has covered this change yet, and one is about to start.
-    changed_in > handled(volume) && pending(view, volume).is_some()
+    changed_in > handled(volume) && oldest_pending(view, volume).is_some()
 }
 
 /// Warns in a plan of each volume that cannot get a restore point yet. `after` is the state just after the release.
@@ -123,7 +123,7 @@ pub(crate) fn plan_warnings(after: &Snapshot) -> Vec<String> {
         // This release is the last applied log entry. Snapshots need the node's pool, so a group that has yet
         // to be converted gets none.
         let is_due_for_this_release =
-            pending(after, volume).is_some_and(|release| release.index == after.applied());
+            oldest_pending(after, volume).is_some_and(|release| release.index == after.applied());
         is_due_for_this_release && !VolumeGroup::of(after, volume).unconverted(after).is_empty()
     });
     let notices = volumes.map(|volume| {
@@ -166,36 +166,39 @@ pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
-    let Some(release) = pending(view, volume) else { return Step::Wait(None) };
+    let Some(release) = oldest_pending(view, volume) else { return Step::Wait(None) };
     let request =
         OperationRequest::new(builder.operation_id(), OperationKind::Snapshot, volume.name());
     let may_wait = now.since(release.written_at) < START_TIMEOUT;
     let mut point = Point::default();
     let mut changed = BTreeMap::<VolumeId, Volume>::new();
     for other in saved_with(view, volume) {
-        let Some(oldest) = pending(view, other) else { continue };
+        let Some(other_release) = oldest_pending(view, other) else { continue };
         // An earlier restore point is still being taken.
         if other.activity.snapshot.is_some() {
             return Step::Wait(Some(now.after(RETRY)));
         }
-        let warning = match check(view, other, &request, now) {
+        let warning = if other.copy.has_data() {
+            match check(view, other, &request, now) {
+                Ok(group) => {
+                    point.add(&group);
+                    None
+                }
+                Err(fault) if may_wait && will_pass(view, other, &fault) => {
+                    return Step::Wait(Some(now.after(RETRY)));
+                }
+                Err(fault) => Some(OperationWarning::NoRestorePoint {
+                    volume: other.name().to_owned(),
+                    cause: Box::new(fault),
+                }),
+            }
+        } else {
             // A volume without data has nothing to lose, so it needs no warning.
-            _ if !other.copy.has_data() => None,
-            Ok(group) => {
-                point.add(&group);
-                None
-            }
-            Err(fault) if may_wait && will_pass(view, other, &fault) => {
-                return Step::Wait(Some(now.after(RETRY)));
-            }
-            Err(fault) => Some(OperationWarning::NoRestorePoint {
-                volume: other.name().to_owned(),
-                cause: Box::new(fault),
-            }),
+            None
         };
         let activity = &mut changed.entry(other.id).or_insert_with(|| other.clone()).activity;
         activity.release_point =
-            Some(ReleasePoint { first: oldest.index, last: view.applied(), warning });
+            Some(ReleasePoint { first: other_release.index, last: view.applied(), warning });
     }
     for (other, operation) in point.operations(view, &request, now) {
         // A group can include volumes that the first loop has skipped, and one of them may still be taking an

@@ -1,4 +1,6 @@
 //! Handles the report of a node on its job.
+//!
+//! A round here is a standby round, which sends a volume's changed blocks to its standby copy.
 
 use std::time::Duration;
 
@@ -99,8 +101,10 @@ fn done(
         OperationPhase::Preparing => Ok(point::pass_barrier(running, OperationPhase::Freezing)),
         OperationPhase::Freezing => Ok(point::pass_barrier(running, OperationPhase::Copying)),
         OperationPhase::Finishing => Ok(running.switch(view, clock.now)),
-        _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, clock.now)),
         _ => {
+            if kind.switches_copy() {
+                return Ok(running.enter(OperationPhase::Stopping, clock.now));
+            }
             let mut decision = record_all(view, &results, clock);
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
@@ -183,8 +187,8 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFau
 /// True if a standby round has made no copy because nothing has changed: each volume's standby copy is still on
 /// the round's node, and already has the snapshot that the round reports.
 fn is_idle_round(view: &Snapshot, running: &Running<'_>, result: &PhaseResult) -> bool {
-    let has_new_copies = running.missing_copy(view).is_none();
-    if has_new_copies {
+    let is_new_copy_missing = running.missing_copy(view).is_some();
+    if !is_new_copy_missing {
         return false;
     }
     running.volumes.iter().zip(&result.snapshots).all(|((volume, round), snapshot)| {

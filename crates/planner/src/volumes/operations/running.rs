@@ -1,4 +1,6 @@
 //! A running operation, and the decisions that advance or end it.
+//!
+//! The switch is the Raft write that makes an operation's new copies the current ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! Checks a request for an operation, and starts it.
+//!
+//! A member here is one volume of a group: the volumes that must be on one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,9 @@
 //!
 //! All times follow from the state, so a new leader neither repeats nor skips a run. Schedules of backups
 //! follow the wall clock. Intervals follow the cluster's clock.
+//!
+//! A member here is one volume of a group: the volumes that must be on one node. A round here is a standby
+//! round, which sends a volume's changed blocks to its standby copy.
 
 use std::time::Duration;
 
