@@ -11,9 +11,7 @@ use swarm_types::{ClusterTime, NodeId, Service, Volume};
 use super::running::{Running, Step, VolumeDecision};
 use super::start::OperationRequest;
 use crate::plan::builder::PlanBuilder;
-use crate::volumes::failover::{
-    Allowed, RETRY, assess, has_just_switched, is_automatic, placed_tasks,
-};
+use crate::volumes::failover::{RETRY, assess, has_just_switched, is_automatic, placed_tasks};
 use crate::volumes::group::VolumeGroup;
 
 /// Starts the failover when it is due.
