@@ -285,7 +285,8 @@ pub fn progress(deployment: &DeploymentView, service: &ServiceView) -> String {
         RolloutState::InProgress if service.is_job => format!("{ready}/{desired} completed"),
         RolloutState::InProgress if service.action == DeployAction::Create => "starting".to_owned(),
         RolloutState::InProgress => format!("{ready}/{desired} updated"),
-        RolloutState::RollingBack => format!("{ready}/{desired} rolled back"),
+        // The node can still refuse the earlier image, and then the ready tasks have the newer one.
+        RolloutState::RollingBack => "trying to roll back".to_owned(),
         RolloutState::Healthy if service.action == DeployAction::Remove => "removed".to_owned(),
         RolloutState::Healthy if service.is_job && service.serving == 0 => "completed".to_owned(),
         RolloutState::Healthy if service.waits_for.is_some() => "running".to_owned(),
@@ -411,6 +412,20 @@ mod tests {
              app`. If the earlier image can read what the new one wrote, run `swarm stack rollback shop`",
         ];
         assert_eq!(result(&failed), expected);
+    }
+
+    #[test]
+    fn service_is_not_called_rolled_back_before_its_rollback_has_ended() {
+        for (state, expected) in [
+            (RolloutState::RollingBack, "trying to roll back"),
+            (RolloutState::RolledBack, "rolled back"),
+            (RolloutState::Retained, "not rolled back"),
+        ] {
+            let worker = service("worker", ["app:7", "app:8"], state);
+            let failed = deployment(DeploymentState::RollingBack, vec![worker]);
+
+            assert_eq!(progress(&failed, &failed.services[0]), expected);
+        }
     }
 
     #[test]
