@@ -10,6 +10,7 @@ use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::object::deployment::RolloutState;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
 use swarm_types::{ClusterTime, Deployment, Node, Service, Task, Volume};
@@ -409,18 +410,25 @@ fn paused_updates(view: &Snapshot, all: &[Problem]) -> BTreeMap<String, String> 
     updates
 }
 
-/// The key of each service that a failed deployment has left broken, with the key of that deployment.
+/// The key of each service that a failed deployment has left broken or on its new image, with the key of that
+/// deployment.
 fn broken_deployments(view: &Snapshot, all: &[Problem]) -> Vec<(String, String)> {
     let mut broken = Vec::new();
     for problem in all {
-        // A failed deployment is only a warning if it was rolled back, or if the failed service works again.
-        if problem.kind != ProblemKind::DeploymentFailed || problem.severity != Severity::Fault {
+        if problem.kind != ProblemKind::DeploymentFailed {
             continue;
         }
         let deployment = view.newest_deployments().find(|it| it.stack() == problem.stack);
         let Some(deployment) = deployment else { continue };
         for name in failed_services(view, deployment) {
-            broken.push((service_key(name), problem.key.clone()));
+            let is_retained = deployment
+                .service(name)
+                .is_some_and(|(_, status)| status.state == RolloutState::Retained);
+            // A failed deployment is only a warning if the failed service was rolled back or works again.
+            // Another service may still have the new image.
+            if problem.severity == Severity::Fault || is_retained {
+                broken.push((service_key(name), problem.key.clone()));
+            }
         }
     }
     broken

@@ -357,7 +357,7 @@ fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
     }
     let name = &service.spec.annotations.name;
     let (why, fault) = paused_by(update);
-    let text = format!("the update of service {name} is paused: {why}");
+    let text = format!("service {name}: {why}");
     let advice = if let Some(obstacle @ RolloutFault::DataChanged { .. }) = &update.obstacle {
         format!("update the service again; or, {}", obstacle.to_fault().advice)
     } else if service.kind == ServiceKind::OneShot {

@@ -89,6 +89,19 @@ fn working_database_is_stopped_only_if_unchanged_and_its_last_writes_count() {
 }
 
 #[test]
+fn healthy_service_that_keeps_its_image_is_reported_only_by_the_deployment() {
+    let mut rig = deployed();
+
+    assert_eq!(rig.deploy(&files("app:missing", "db", "db:flush")), DeploymentState::NotRolledBack);
+    rig.pass(30);
+
+    assert!(rig.service("db").is_paused());
+    let problems = rig.world.problems();
+    let reports = problems.iter().filter(|it| it.text.contains("service db was not rolled back"));
+    assert_eq!(Vec::from_iter(reports.map(|it| it.key.as_str())), ["stack/s/revision/2"]);
+}
+
+#[test]
 fn restart_in_a_paused_update_keeps_the_newer_image() {
     let mut rig = deployed();
     update(&mut rig, "db:crash", FailureAction::Pause);
@@ -249,6 +262,7 @@ fn retained_image_is_recorded_as_not_rolled_back_also_if_the_node_answers_late()
         let why = "service db was not rolled back: volume pg may have changed since db:crash";
         assert_eq!(root.key, if is_deploy { "stack/s/revision/2" } else { "service/db/update" });
         assert!(root.text.contains(why) && root.advice.contains(" rollback "), "{root:?}");
+        assert!(!root.text.contains("paused: update paused"), "{root:?}");
         let effects = incidents[0].effects.iter().map(|it| (it.key.as_str(), it.advice.as_str()));
         assert_eq!(Vec::from_iter(effects), [("service/db", "")], "{case}");
         assert!(problems.iter().all(|it| !it.text.contains("was rolled back")), "{problems:?}");
