@@ -460,6 +460,12 @@ impl Findings {
         // A volume with the slot in its name has one replica's own data, so it is no cache.
         let advice = if spec.has_slot_volumes() && !is_shared_by_slots(mounter, name) {
             String::new()
+        } else if mount.is_anonymous {
+            // The user's files don't have this volume, so there is nothing to label.
+            let path = &mount.target;
+            format!(
+                "; for a cache, mount a named volume at {path} with the label {SCOPE_LABEL}=per-node"
+            )
         } else {
             format!("; for a cache, give the volume the label {SCOPE_LABEL}=per-node")
         };

@@ -125,6 +125,18 @@ fn warnings_name_differences_from_docker() {
 }
 
 #[test]
+fn cache_advice_for_an_anonymous_volume_names_its_path() {
+    let [_, created] = reviews(|spec| {
+        compose_rules(spec);
+        *mounts_of(spec) = vec![mount("")];
+    });
+
+    let warnings = created.expect("it is accepted").warnings.lines();
+    let advice = "for a cache, mount a named volume at /data with the label";
+    assert!(warnings.iter().any(|it| it.contains(advice)), "{warnings:?}");
+}
+
+#[test]
 fn update_repeats_no_warning_and_no_refusal_of_the_old_spec() {
     let [updated, created] = reviews(|spec| spec.task.force_update += 1);
     assert_eq!(updated, Ok(VolumeReview::default()));
