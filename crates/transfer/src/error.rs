@@ -205,7 +205,12 @@ impl From<Error> for CopyFault {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&CopyFault::from(self).with_advice())
+        let fault = CopyFault::from(self);
+        match self {
+            // The advice is about a server and its keys, which a folder doesn't have.
+            Self::Unreachable { address, .. } if address.starts_with('/') => write!(f, "{fault}"),
+            _ => f.write_str(&fault.with_advice()),
+        }
     }
 }
 

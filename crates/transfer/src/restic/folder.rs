@@ -52,7 +52,8 @@ fn require_root(root: &Path) -> io::Result<()> {
     if root.try_exists()? {
         return Ok(());
     }
-    Err(io::Error::other(format!("folder {} does not exist or is not mounted", root.display())))
+    let root = root.display();
+    Err(io::Error::other(format!("folder {root} does not exist: create it, or mount its disk")))
 }
 
 /// The path in the sandbox of the folder `path` of a volume.

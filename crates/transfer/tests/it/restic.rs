@@ -291,6 +291,7 @@ async fn backup_missing_root_folder_creates_nothing() {
 
     assert!(matches!(saved, Err(Error::Unreachable { .. })), "{saved:?}");
     assert!(matches!(listed, Err(Error::Unreachable { .. })), "{listed:?}");
+    assert!(listed.is_err_and(|it| it.to_string().ends_with("create it, or mount its disk")));
     assert!(!root.exists());
 }
 
