@@ -1,10 +1,14 @@
 //! Starts, follows and cancels operations on volumes. The leader drives them, so they go on without
 //! the client.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
 use swarm_types::history::RestoreSource;
-use swarm_types::object::volume_operation::{Operation, OperationKind, OperationOutcome};
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationOutcome, OperationProgress,
+};
 use swarm_types::{NodeId, OperationId, RequestId, VolumeId};
 use tokio::time::Instant;
 use tonic::Status;
@@ -110,10 +114,43 @@ fn outcome(volume: &ClusterVolume, id: OperationId) -> Option<&OperationOutcome>
     volume.volume.activity.outcomes.iter().find(|outcome| outcome.id == id)
 }
 
-fn running(volumes: &[ClusterVolume], id: OperationId) -> Option<&Operation> {
+/// The operation while it runs. A backup has the progress of all its nodes.
+fn running(volumes: &[ClusterVolume], id: OperationId) -> Option<Operation> {
     let all = volumes.iter().flat_map(|it| it.volume.operations()).filter(|it| it.id == id);
     // A node that still works says more than one that waits for it.
-    all.min_by_key(|it| it.reported.is_some())
+    let mut operation = all.min_by_key(|it| it.reported.is_some())?.clone();
+    if operation.kind == OperationKind::Backup {
+        // All volumes of a node have the same report.
+        let mut by_node = BTreeMap::new();
+        for tracked in volumes {
+            for part in tracked.volume.operations().filter(|it| it.id == id) {
+                by_node.insert(tracked.volume.node, (part.progress, part.reported.is_some()));
+            }
+        }
+        operation.progress = joint_progress(by_node.into_values());
+    }
+    Some(operation)
+}
+
+/// Adds up the last report of each node, given with whether that node is done. The total is unknown until each
+/// node that still works has measured its volumes.
+fn joint_progress(nodes: impl IntoIterator<Item = (OperationProgress, bool)>) -> OperationProgress {
+    let mut joint = OperationProgress::default();
+    let mut is_measured = true;
+    for (progress, is_done) in nodes {
+        joint.total_bytes = joint.total_bytes.saturating_add(progress.total_bytes);
+        if is_done {
+            joint.bytes = joint.bytes.saturating_add(progress.total_bytes);
+        } else {
+            joint.bytes = joint.bytes.saturating_add(progress.bytes);
+            joint.rate = joint.rate.saturating_add(progress.rate);
+            is_measured &= progress.total_bytes > 0;
+        }
+    }
+    if !is_measured {
+        joint.total_bytes = 0;
+    }
+    joint
 }
 
 /// The outcome with the warnings and the longest pause of all nodes.
@@ -249,7 +286,7 @@ impl Client {
                 let outcome = joint_outcome(&volumes, id);
                 return Ok(outcome.map(|outcome| EndedOperation { outcome, volumes }));
             };
-            progress(operation);
+            progress(&operation);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -270,5 +307,21 @@ impl Client {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_total_covers_all_nodes_or_is_unknown() {
+        let of =
+            |bytes, total_bytes| OperationProgress { bytes, total_bytes, ..Default::default() };
+
+        assert_eq!(joint_progress([(of(1, 4), false), (of(0, 0), false)]), of(1, 0));
+        assert_eq!(joint_progress([(of(1, 4), false), (of(10, 48), false)]), of(11, 52));
+        assert_eq!(joint_progress([(of(1, 4), true), (of(10, 48), false)]), of(14, 52));
+        assert_eq!(joint_progress([(of(0, 0), true), (of(10, 48), false)]), of(10, 48));
     }
 }
