@@ -12,9 +12,13 @@ use swarm_types::{NodeId, Timestamp};
 use super::StateKind::{Backup, History, OldCopy};
 use super::{ChoiceError, Timeline, TimelineVolume};
 
-/// A snapshot this close to the requested time beats any backup, which takes far longer to list and to
-/// restore. History that has not been thinned is always this close.
+/// With a snapshot this close to the requested time, the repository is not searched for backups that the managers
+/// no longer know of. History that has not been thinned is always this close.
 const CLOSE_ENOUGH: Duration = Duration::from_secs(120);
+
+/// How much later than its listed time the managers may date a backup. Lists round down to the second, and the
+/// managers estimate the time from a node's report.
+const BACKUP_TIME_SLACK: Duration = Duration::from_secs(5);
 
 /// How often a choice moves back to an earlier restore point. The caller's list could ask for thousands.
 const MAX_STEPS_BACK: usize = 16;
@@ -199,14 +203,27 @@ impl Timeline {
         let chosen = self.choose(target, node).unwrap_or_default().states;
         let mut names = BTreeSet::from_iter(self.needing_backups(&chosen));
         for state in &chosen {
-            // The history has been thinned around that time, so a backup may be closer.
-            let is_distant = goal.is_some_and(|goal| goal.time.since(state.until) > CLOSE_ENOUGH);
-            let last_backup = self.volumes.get(&state.volume).and_then(|volume| volume.last_backup);
-            if is_distant && last_backup.is_some_and(|taken_at| taken_at > state.until) {
+            if goal.is_some_and(|goal| self.may_have_closer_backup(state, goal)) {
                 names.insert(state.volume.clone());
             }
         }
         Vec::from_iter(names)
+    }
+
+    /// Whether the volume's record suggests a backup between its chosen `state` and the goal's time.
+    fn may_have_closer_backup(&self, state: &SavedState, goal: Goal<'_>) -> bool {
+        let last_backup = self.volumes.get(&state.volume).and_then(|volume| volume.last_backup);
+        let Some(taken_at) = last_backup else { return false };
+        // The user has named this state, or no backup is newer.
+        if goal.names(state) || taken_at <= state.until {
+            return false;
+        }
+        // The last backup itself lies in between.
+        if taken_at <= goal.time.after(BACKUP_TIME_SLACK) {
+            return true;
+        }
+        // The history has been thinned around that time, so an earlier backup may be closer.
+        goal.time.since(state.until) > CLOSE_ENOUGH
     }
 
     /// The volumes that may have a better backup than their `chosen` state. If nothing is chosen, these are all

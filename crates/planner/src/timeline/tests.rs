@@ -249,7 +249,7 @@ fn standby_is_used_only_if_the_home_is_down_or_the_user_asks() {
 #[test]
 fn repositories_are_read_only_where_history_does_not_reach() {
     let mut timeline = shop(&[snapshot("db", 10, Release)]);
-    volume(&mut timeline, "db").last_backup = Some(Timestamp(15));
+    volume(&mut timeline, "db").last_backup = Some(Timestamp(8));
     volume(&mut timeline, "files").last_backup = Some(Timestamp(15));
 
     assert!(timeline.repositories_for(&id(10), None).is_empty());
@@ -264,7 +264,9 @@ fn repositories_are_read_only_where_history_does_not_reach() {
 fn backup_that_may_be_newer_than_thinned_history_is_read_and_chosen() {
     let mut timeline = shop(&[periodic("db", 10 * SECOND)]);
 
-    for (last_backup, time, is_read) in [(5, 900, false), (20, 70, false), (600, 900, true)] {
+    for (last_backup, time, is_read) in
+        [(5, 900, false), (20, 70, true), (90, 70, false), (600, 900, true), (990, 900, true)]
+    {
         volume(&mut timeline, "db").last_backup = Some(Timestamp(last_backup * SECOND));
 
         let read = timeline.repositories_for(&at(time * SECOND), None);
@@ -273,6 +275,31 @@ fn backup_that_may_be_newer_than_thinned_history_is_read_and_chosen() {
     }
     timeline.add([backup("db", 600 * SECOND)].into_iter());
     assert_eq!(chosen(&timeline, &at(900 * SECOND)), format!("db@{}", 600 * SECOND));
+}
+
+#[test]
+fn backup_after_the_last_snapshot_is_chosen_for_all_its_volumes() {
+    let snapshot_time = 10 * SECOND;
+    let backup_time = 46 * SECOND + 7;
+    let mut timeline = shop(&[periodic("db", snapshot_time)]);
+    for name in ["cache", "db"] {
+        volume(&mut timeline, name).last_backup = Some(Timestamp(backup_time));
+    }
+
+    // The first time is the one that lists show for the backup.
+    for time in [46 * SECOND, 55 * SECOND] {
+        assert_eq!(timeline.repositories_for(&at(time), None), ["cache", "db"]);
+    }
+    assert_eq!(timeline.repositories_for(&id(snapshot_time), None), ["cache"]);
+    assert!(timeline.repositories_for(&Target::BeforeRelease(None), None).is_empty());
+
+    let target = at(55 * SECOND);
+    let mut unreachable = timeline.clone();
+    unreachable.gaps.push(Gap::Repository { volume: "db".to_owned(), why: "timeout".to_owned() });
+    timeline.add([backup("cache", backup_time), backup("db", backup_time)].into_iter());
+
+    assert_eq!(chosen(&timeline, &target), format!("cache@{backup_time} db@{backup_time}"));
+    assert_eq!(chosen(&unreachable, &target), format!("db@{snapshot_time} cache:Missing"));
 }
 
 #[test]
