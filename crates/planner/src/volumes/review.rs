@@ -458,7 +458,9 @@ impl Findings {
             None => "stays on the node of its first task".to_owned(),
         };
         // A volume with the slot in its name has one replica's own data, so it is no cache.
-        let advice = if spec.has_slot_volumes() && !is_shared_by_slots(mounter, name) {
+        let is_of_replica = spec.has_slot_volumes() && !is_shared_by_slots(mounter, name);
+        // A fork runs the files of its source, and exists for the data that it has copied.
+        let advice = if is_of_replica || spec.annotations.fields.fork.is_some() {
             String::new()
         } else if mount.is_anonymous {
             // The user's files don't have this volume, so there is nothing to label.

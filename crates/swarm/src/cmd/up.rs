@@ -121,7 +121,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     args.fork_request = args.fork.trial(args.plan, client).await;
     let is_trial = args.fork_request.is_some();
     if !is_trial {
-        args.fork_request = args.fork.request(&name, args.plan, client, out).await?;
+        let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
+        args.fork_request = args.fork.request(&name, &specs, args.plan, client, out).await?;
     }
     args.builds.is_new_fork = args.fork_request.is_some();
     if client.info().await?.state == LocalState::Inactive {
@@ -157,7 +158,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         plan::check_before_build(&stack, &options, &args, client).await?;
     }
     if is_trial {
-        args.fork_request = args.fork.request(&name, args.plan, client, out).await?;
+        let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
+        args.fork_request = args.fork.request(&name, &specs, args.plan, client, out).await?;
     }
     if !builds.is_empty() {
         let no_cache = args.builds.no_cache;

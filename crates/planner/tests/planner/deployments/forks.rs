@@ -117,6 +117,17 @@ fn fork_takes_no_port_name_or_policy_and_leaves_the_source_unchanged() {
 }
 
 #[test]
+fn fork_gets_no_advice_for_a_cache() {
+    let source = Rig::with_disk().submit(&files("s"), DeployOptions::default());
+    assert!(source.warnings.concat().contains("for a cache"), "{:?}", source.warnings);
+    let mut rig = running(&files("s"));
+
+    let plan = fork(&mut rig, files("f"));
+
+    assert!(!plan.warnings.concat().contains("for a cache"), "{:?}", plan.warnings);
+}
+
+#[test]
 fn data_that_is_not_copied_is_refused_by_name() {
     let mut rig = running(&files("s"));
     for (mount, refusal) in [

@@ -108,7 +108,8 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
         stack.data_from = Some(trial);
         client.deploy_stack(&stack, &options, WriteMode::DryRun).await?;
     }
-    stack.data_from = args.fork.request(&stack.name, args.plan, client, out).await?;
+    let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
+    stack.data_from = args.fork.request(&stack.name, &specs, args.plan, client, out).await?;
     if args.plan.dry_run {
         return dry_run_result(
             preview(&stack, &options, &[], args.plan.values, client, out).await?,

@@ -2,15 +2,21 @@
 //!
 //! The client only chooses the states to copy. The managers decide what a fork may do.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use swarm_client::timeline::{Backups, Choice, Subject, Target, UnchangedReason};
 use swarm_client::{Client, Consistency};
 use swarm_types::Timestamp;
 use swarm_types::fork::{Fork, ForkRequest};
+use swarm_types::spec::service::ServiceSpec;
 
 use super::plan::PlanArgs;
 use crate::output::Printer;
 use crate::view::moment::{self, Moment};
+
+/// Volumes whose states are further apart than this may not match.
+const MAX_QUIET_GAP: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct ForkArgs {
@@ -60,10 +66,12 @@ impl ForkArgs {
         })
     }
 
-    /// Chooses and prints the states that `stack` starts on; `None` without `--data-from`.
+    /// Chooses and prints the states that `stack` starts on; `None` without `--data-from`. Warns only of the
+    /// volumes that `services` mount. The others are copied too, for a later deploy.
     pub(crate) async fn request(
         &self,
         stack: &str,
+        services: &[&ServiceSpec],
         plan: PlanArgs,
         client: &Client,
         out: &mut Printer,
@@ -94,10 +102,15 @@ impl ForkArgs {
                 state.kind.as_str()
             ));
         }
+        let unmounted = unmounted_volumes(&choice, source, stack, services);
         for it in &choice.unchanged {
-            out.warn(format_args!("volume {} is not copied: {}", it.volume, it.reason));
+            if unmounted.contains(&it.volume) {
+                out.note(format_args!("  volume {} is not copied: {}", it.volume, it.reason));
+            } else {
+                out.warn(format_args!("volume {} is not copied: {}", it.volume, it.reason));
+            }
         }
-        out.warn_once(&choice.warnings);
+        out.warn_once(&warnings_without(&choice, &unmounted));
         Ok(Some(ForkRequest {
             fork: Fork { source: source.clone(), allows_outbound: self.allow_outbound },
             states: choice.sources(),
@@ -133,6 +146,53 @@ impl ForkArgs {
     }
 }
 
+/// The volumes of `source` whose copies no service of `fork` mounts.
+fn unmounted_volumes(
+    choice: &Choice,
+    source: &str,
+    fork: &str,
+    services: &[&ServiceSpec],
+) -> Vec<String> {
+    let prefix = format!("{source}_");
+    let copied = choice.states.iter().map(|state| &state.volume);
+    let mut unmounted = Vec::new();
+    for volume in copied.chain(choice.unchanged.iter().map(|left| &left.volume)) {
+        let key = volume.strip_prefix(prefix.as_str()).unwrap_or(volume.as_str());
+        let copy = format!("{fork}_{key}");
+        if !services.iter().any(|spec| may_mount(spec, volume) || may_mount(spec, &copy)) {
+            unmounted.push(volume.clone());
+        }
+    }
+    unmounted
+}
+
+/// Whether the service's tasks may mount the volume. A name with a template may stand for any.
+fn may_mount(spec: &ServiceSpec, volume: &str) -> bool {
+    // An anonymous volume is named after its service.
+    if volume.starts_with(&format!("{}.", spec.annotations.name)) {
+        return true;
+    }
+    let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| mount.source == volume || mount.source.contains("{{"))
+}
+
+/// The choice's warnings, without those that name one of the `unmounted` volumes.
+fn warnings_without(choice: &Choice, unmounted: &[String]) -> Vec<String> {
+    let mut warnings = choice.warnings.clone();
+    let mounted = choice.states.iter().filter(|state| !unmounted.contains(&state.volume));
+    let times = Vec::from_iter(mounted.map(|state| state.from));
+    // The mounted volumes may not match either. The warning of that names only the two that are furthest apart.
+    if let (Some(oldest), Some(newest)) = (times.iter().min(), times.iter().max())
+        && newest.since(*oldest) > MAX_QUIET_GAP
+    {
+        return warnings;
+    }
+    warnings.retain(|warning| {
+        !warning.split([' ', ',']).any(|word| unmounted.iter().any(|name| name == word))
+    });
+    warnings
+}
+
 async fn newest_states(source: &str, now: Timestamp, client: &Client) -> anyhow::Result<Choice> {
     let timeline = client.timeline(&Subject::Stack(source.to_owned()), Backups::Skip).await?;
     let mut choice = client.choose_among(&timeline, &Target::At(now), None).await?;
@@ -155,4 +215,50 @@ pub(crate) async fn note_volumes(stack: &str, client: &Client, out: &mut Printer
         fork.source,
         Vec::from_iter(own().map(|it| it.name())).join(" ")
     ));
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_client::VolumeSnapshot;
+    use swarm_client::timeline::SavedState;
+    use swarm_types::spec::container::ContainerSpec;
+    use swarm_types::spec::mount::Mount;
+    use swarm_types::spec::task::TaskRuntime;
+
+    use super::*;
+
+    fn state(volume: &str, seconds: i64) -> SavedState {
+        let time = Timestamp(seconds * 1_000_000_000);
+        SavedState::of_backup(volume, VolumeSnapshot { time, ..VolumeSnapshot::default() })
+    }
+
+    fn service(name: &str, volume: &str) -> ServiceSpec {
+        let mounts = vec![Mount { source: volume.to_owned(), ..Mount::default() }];
+        let container = ContainerSpec { mounts, ..ContainerSpec::default() };
+        let mut spec = ServiceSpec::default();
+        spec.annotations.name = name.to_owned();
+        spec.task.runtime = TaskRuntime::Container(Box::new(container));
+        spec
+    }
+
+    #[test]
+    fn fork_warns_only_of_the_volumes_that_it_mounts() {
+        let gap = "volume s_files goes back 36 seconds further than volume s_redis.1.data, so";
+        let own = "a restore or failover took volume s_pg back";
+        let choice = Choice {
+            states: vec![state("s_files", 0), state("s_pg", 0), state("s_redis.1.data", 36)],
+            warnings: vec![own.to_owned(), gap.to_owned()],
+            ..Choice::default()
+        };
+        let db = service("f_db", "f_pg");
+        let redis = service("f_redis", "");
+
+        let beside_db = unmounted_volumes(&choice, "s", "f", &[&db]);
+        let beside_both = unmounted_volumes(&choice, "s", "f", &[&db, &redis]);
+
+        assert_eq!(beside_db, ["s_files", "s_redis.1.data"]);
+        assert_eq!(warnings_without(&choice, &beside_db), [own]);
+        assert_eq!(beside_both, ["s_files"]);
+        assert_eq!(warnings_without(&choice, &beside_both), [own, gap]);
+    }
 }
