@@ -22,7 +22,7 @@ use swarm_types::{NodeId, Timestamp};
 pub use error::RestoreError;
 pub use gather::Backups;
 pub use plan::{RestoreOptions, RestorePlan};
-pub use set_aside::{set_aside_period, set_aside_text};
+pub use set_aside::{leaving_old_copies, set_aside_period, set_aside_text};
 pub use space::space_warnings;
 pub use swarm_types::timeline::{
     Choice, Gap, IdError, SavedState, StateKind, Subject, Target, Unchanged, UnchangedReason,

@@ -9,8 +9,8 @@ use swarm_types::text::{human_duration, short_id};
 use swarm_types::{Node, NodeId, RequestId, Timestamp};
 
 use super::{
-    Choice, RestoreError, SavedState, StateKind, Subject, Target, UnchangedReason, set_aside_text,
-    space_warnings,
+    Choice, RestoreError, SavedState, StateKind, Subject, Target, UnchangedReason,
+    leaving_old_copies, set_aside_text, space_warnings,
 };
 use crate::{
     Client, ClientError, Consistency, RestoreOutcome, RestoreStack, StartedOperation, WriteMode,
@@ -42,6 +42,8 @@ pub struct RestorePlan {
     pub outcome: RestoreOutcome,
     /// The gaps, and the warnings of the choice and of the managers.
     pub warnings: Vec<String>,
+    /// The restored volumes whose replaced data stays until a user removes it.
+    pub lasting: Vec<String>,
     /// When it was made.
     pub planned_at: Timestamp,
     /// As [`RestoreOptions::is_preview`].
@@ -89,7 +91,7 @@ impl RestorePlan {
             rows.extend((!names.is_empty()).then(|| (verb, names.join(", "))));
         }
         if let Some(command) = self.undo_command() {
-            rows.push(("sets aside", set_aside_text(self.outcome.kept_for)));
+            rows.push(("sets aside", set_aside_text(self.outcome.kept_for, &self.lasting)));
             rows.push(("to undo", command));
         }
         rows
@@ -145,18 +147,22 @@ impl Client {
             let mut warnings = Vec::from_iter(choice.gaps.iter().map(ToString::to_string));
             warnings.extend_from_slice(&choice.warnings);
             warnings.extend_from_slice(&outcome.warnings);
+            let nodes = self.nodes(Consistency::Linearizable).await?.value;
+            let volumes = self.cluster_volumes(Consistency::Linearizable).await?.value;
+            let restored = Vec::from_iter(volumes.iter().filter(|listed| {
+                choice.states.iter().any(|state| state.volume == listed.volume.name())
+            }));
+            let lasting = leaving_old_copies(&nodes, &restored);
             let mut plan = RestorePlan {
                 choice,
                 request,
                 outcome,
                 warnings,
+                lasting,
                 planned_at: Timestamp::now(),
                 is_preview: options.is_preview,
             };
-            // A restore must not fail for the sake of a warning.
-            if let Ok(nodes) = self.nodes(Consistency::Stale).await {
-                plan.warn_of_space(&nodes.value);
-            }
+            plan.warn_of_space(&nodes);
             Ok(plan)
         })
     }

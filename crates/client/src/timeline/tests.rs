@@ -52,10 +52,23 @@ fn plan_keeps_later_writes_for_at_least_a_day() {
         (Some(7 * 24 * 3600), "for 7 days"),
         (None, "until you remove the old copies"),
     ] {
-        let text = set_aside_text(seconds.map(Duration::from_secs));
+        let text = set_aside_text(seconds.map(Duration::from_secs), &[]);
 
         assert!(text.ends_with(expected), "{text}");
     }
+}
+
+#[test]
+fn plan_names_the_volumes_whose_later_writes_do_not_expire() {
+    let cache = tracked("cache", "shop", "shop_redis");
+    let empty = ClusterVolume { node: None, ..tracked("empty", "shop", "shop_web") };
+
+    let lasting = leaving_old_copies(&[], &[&cache, &empty]);
+    let mixed = set_aside_text(Some(Duration::from_secs(60)), &lasting);
+
+    let expected = "for 24 hours, but those to volume cache until you remove the old copies";
+    assert!(mixed.ends_with(expected), "{mixed}");
+    assert_eq!(set_aside_text(None, &lasting), set_aside_text(None, &[]));
 }
 
 fn tracked(name: &str, stack: &str, service: &str) -> ClusterVolume {

@@ -4,12 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use swarm_client::timeline::{
-    Backups, IdError, SavedState, Subject, Target, Timeline, set_aside_period, set_aside_text,
-    space_warnings,
+    Backups, IdError, SavedState, Subject, Target, Timeline, leaving_old_copies, set_aside_period,
+    set_aside_text, space_warnings,
 };
 use swarm_client::{Client, ClusterVolume, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
@@ -148,7 +147,8 @@ pub(super) async fn restore(
         let id =
             if !args.dry_run && prompt::can_confirm(args.yes) { plan.id.as_str() } else { "ID" };
         let period = volumes.iter().filter_map(|it| set_aside_period(&cluster.nodes, it)).min();
-        print_plan(&wanted, id, &volumes, &source, period, out)?;
+        let set_aside = set_aside_text(period, &leaving_old_copies(&cluster.nodes, &volumes));
+        print_plan(&wanted, id, &volumes, &source, set_aside, out)?;
         let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name()));
         out.warn_once(&space_warnings(&cluster.nodes, node, &names, short_id(id)));
     } else if args.dry_run {
@@ -177,7 +177,7 @@ fn print_plan(
     id: &str,
     volumes: &[&ClusterVolume],
     source: &str,
-    history_period: Option<Duration>,
+    set_aside: String,
     out: &mut Printer,
 ) -> io::Result<()> {
     let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name())).join(", ");
@@ -187,7 +187,7 @@ fn print_plan(
     if !services.is_empty() {
         rows.push(("restarts", format!("service {services}, with its current spec")));
     }
-    rows.push(("sets aside", set_aside_text(history_period)));
+    rows.push(("sets aside", set_aside));
     rows.push(("to undo", undo_command(wanted, id)));
     print_rows(&wanted.volume, &rows, out)
 }
