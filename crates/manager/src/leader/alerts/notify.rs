@@ -23,6 +23,9 @@ const GROUP_WAIT: Duration = Duration::from_secs(60);
 const GROUP_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of characters of a problem's text that are quoted when it is resolved.
 const MAX_SENT_TEXT: usize = 200;
+/// A line of the message after which [`Alert::sent`] is full of faults.
+const OVERFLOW: &str =
+    "Too many faults are open: further ones are not sent until some are over; see `swarm doctor`";
 
 /// The problems that this manager has seen recently. Times count from its first look.
 #[derive(Debug, Default)]
@@ -102,15 +105,16 @@ impl Sightings {
             let wait = if can_wait { GROUP_INTERVAL } else { GROUP_WAIT };
             self.streak(&problem.key, problem.severity).is_some_and(|it| it.lasted >= wait)
         };
-        let news = self.news(sent, faults_only);
+        let mut news = self.news(sent, faults_only);
+        news.retain(|problem| room(sent, problem.severity) > 0);
         // A warning waits for a related fault, which is either due within a minute or gone.
         let due = news.iter().filter(|problem| is_due(problem)).find(|problem| {
             !news
                 .iter()
                 .any(|other| other.severity < problem.severity && is_related(problem, other))
         })?;
-        let related = news.iter().filter(|other| is_related(due, other));
-        let by_cause = Incident::group(related.take(Alert::MAX_SENT.saturating_sub(sent.len())));
+        let related = Vec::from_iter(news.iter().filter(|other| is_related(due, other)));
+        let by_cause = Incident::group(fitting(related, sent));
         let problems = Vec::from_iter(by_cause.iter().flat_map(Incident::problems).cloned());
         let (first, others) = problems.split_first()?;
 
@@ -121,9 +125,11 @@ impl Sightings {
         let causes = self.present.iter().filter(|problem| causes.contains(&problem.key));
         lines.extend(causes.flat_map(|cause| describe("Cause:", cause)));
 
-        let mut sent = sent.to_vec();
-        sent.retain(|record| problems.iter().all(|problem| problem.key != record.key));
-        sent.extend(problems.iter().map(record));
+        let sent = with_records(sent, &problems);
+        // This comes early, because a long message loses its last lines.
+        if room(&sent, Severity::Fault) == 0 {
+            lines.insert(1, OVERFLOW.to_owned());
+        }
         Some(Message { lines, problems, sent })
     }
 
@@ -143,8 +149,10 @@ impl Sightings {
     /// The message about all problems that are over. It also names what remains of their incidents.
     fn end(&self, sent: &[SentProblem]) -> Option<Message> {
         let absence = |record: &SentProblem| self.absence(&record.key, record.severity);
-        let (over, lasting): (Vec<_>, Vec<_>) =
+        let (mut over, lasting): (Vec<_>, Vec<_>) =
             sent.iter().cloned().partition(|record| absence(record) >= GROUP_WAIT);
+        // A phone shows only the first line. Among equals, a node's outage leads: its key names its incident.
+        over.sort_by_key(|record| (record.severity, record.key != record.incident));
         let (first, others) = over.split_first()?;
         let faults = self.present.iter().filter(|problem| problem.severity == Severity::Fault);
         let broken = BTreeSet::from_iter(faults.map(incident_of));
@@ -210,6 +218,42 @@ fn is_failure(problem: &Problem) -> bool {
 /// Whether a receiver of faults gets the problem. Everything works after a failover, but it has cost writes.
 fn is_for_all(problem: &Problem) -> bool {
     problem.severity == Severity::Fault || problem.kind == ProblemKind::Failover
+}
+
+/// How many more problems of that severity can be recorded. A fault may take the place of a warning.
+fn room(sent: &[SentProblem], severity: Severity) -> usize {
+    let staying = sent.iter().filter(|record| record.severity <= severity);
+    Alert::MAX_SENT.saturating_sub(staying.count())
+}
+
+/// The problems for which there is [`room`], in their order. Warnings get what the faults leave.
+fn fitting<'a>(mut problems: Vec<&'a Problem>, sent: &[SentProblem]) -> Vec<&'a Problem> {
+    let faults = problems.iter().filter(|problem| problem.severity == Severity::Fault).count();
+    let mut for_faults = room(sent, Severity::Fault);
+    let mut for_warnings = room(sent, Severity::Warning).saturating_sub(faults);
+    problems.retain(|problem| {
+        let left = match problem.severity {
+            Severity::Fault => &mut for_faults,
+            Severity::Warning => &mut for_warnings,
+        };
+        let fits = *left > 0;
+        *left = left.saturating_sub(1);
+        fits
+    });
+    problems
+}
+
+/// The records after a message about `problems`. The oldest warnings give way, and are news again once there is room.
+fn with_records(sent: &[SentProblem], problems: &[Problem]) -> Vec<SentProblem> {
+    let mut sent = sent.to_vec();
+    sent.retain(|record| problems.iter().all(|problem| problem.key != record.key));
+    sent.extend(problems.iter().map(record));
+    while sent.len() > Alert::MAX_SENT
+        && let Some(oldest) = sent.iter().position(|record| record.severity == Severity::Warning)
+    {
+        sent.remove(oldest);
+    }
+    sent
 }
 
 fn record(problem: &Problem) -> SentProblem {

@@ -216,10 +216,11 @@ fn dead_node_and_its_stacks_share_two_messages_across_leaders() {
     ];
 
     let all = "w1 - shop.db - blog.db - quorum - shop.web";
+    let faults_first = "w1 - shop.db - blog.db - shop.web - quorum";
     for election in [0, 100, 330] {
         assert_eq!(
             Replay { election, ..Replay::default() }.messages(&listed),
-            [format!("60 FAULT: {all}"), format!("395 RESOLVED: {all}")]
+            [format!("60 FAULT: {all}"), format!("395 RESOLVED: {faults_first}")]
         );
     }
 }
@@ -230,7 +231,7 @@ fn problem_that_a_node_has_reported_does_not_end_while_it_is_down() {
     for election in [0, 200] {
         Replay { election, ..Replay::default() }.check(&[
             (&listed, &["60 WARNING: w1/disk", "160 FAULT: w1", "655 RESOLVED: w1 Still: w1/disk"]),
-            (&listed[..2], &["60 WARNING: w1/disk", "160 FAULT: w1", "655 RESOLVED: w1/disk - w1"]),
+            (&listed[..2], &["60 WARNING: w1/disk", "160 FAULT: w1", "655 RESOLVED: w1 - w1/disk"]),
         ]);
     }
 }
@@ -281,4 +282,52 @@ fn beginning_lists_its_problems_with_the_root_cause_first() {
 
     assert_eq!(begun.problems, [problem("w1"), problem("s.app<w1")]);
     assert!(ended.problems.is_empty() && ended.sent.is_empty(), "{ended:?}");
+}
+
+#[test]
+fn end_is_headed_by_the_most_severe_problem_and_then_by_an_outage() {
+    Replay::default().check(&[(
+        &[("s.a?", 0..300), ("t.b", 100..300)],
+        &["60 WARNING: s.a", "160 FAULT: t.b", "355 RESOLVED: t.b - s.a"],
+    )]);
+
+    let outage = Problem { key: format!("node/{}", NodeId::MIN), ..problem("w1?") };
+    let sent = [record(&problem("s.a?")), record(&outage)];
+    let ended = after_a_minute(&[]).next_message(&sent, false).unwrap();
+    assert_eq!(ended.lines, ["RESOLVED: w1", "- s.a"]);
+}
+
+fn after_a_minute(problems: &[Problem]) -> Sightings {
+    let mut sightings = Sightings::default();
+    for now in [Duration::ZERO, GROUP_WAIT] {
+        sightings.observe(problems.to_vec(), now);
+    }
+    sightings
+}
+
+#[test]
+fn fault_takes_the_place_of_a_warning_in_a_full_record() {
+    let warnings = (0..Alert::MAX_SENT).map(|number| problem(&format!("s.{number}?")));
+    let mut present = Vec::from_iter(warnings);
+    let sent = Vec::from_iter(present.iter().map(record));
+    present.extend([problem("t.waits?"), problem("u.waits?"), problem("u.db")]);
+    let sightings = after_a_minute(&present);
+
+    let message = sightings.next_message(&sent, false).unwrap();
+
+    assert_eq!(message.lines, ["FAULT: u.db"]);
+    assert_eq!(message.sent.len(), Alert::MAX_SENT);
+    assert_eq!(sightings.next_message(&message.sent, false), None);
+}
+
+#[test]
+fn message_that_fills_the_record_with_faults_says_so() {
+    let faults = (0..=Alert::MAX_SENT).map(|number| problem(&format!("s.{number}")));
+    let sightings = after_a_minute(&Vec::from_iter(faults));
+
+    let message = sightings.next_message(&[], false).unwrap();
+
+    assert_eq!(message.lines[..2], ["FAULT: s.0", OVERFLOW]);
+    assert_eq!(message.sent.len(), Alert::MAX_SENT);
+    assert_eq!(sightings.next_message(&message.sent, false), None);
 }
