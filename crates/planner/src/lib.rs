@@ -166,7 +166,7 @@ pub use volumes::{
     JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
     adopted_copies, announced_pauses, cancel_operation, check_orphaned_writer,
     check_volume_writers, forget_volume, image_volumes, missing_repository, moved_copies,
-    obsolete_copies, recovery_advice, release_volume, report_job, repository_refusal,
-    review_volumes, scope_change, start_operation, tied_services, update_labels, volume_jobs,
-    volume_statuses,
+    obsolete_copies, recovery_advice, release_volume, removal_caveat, report_job,
+    repository_refusal, review_volumes, scope_change, start_operation, tied_services,
+    update_labels, volume_jobs, volume_statuses,
 };

@@ -88,7 +88,8 @@ fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
         let remedy = match node.status.state {
             NodeState::Down => {
                 let remove = super::node::removal_command(snapshot, node);
-                format!(", which is down: if the node does not come back, run `{remove}`")
+                let caveat = swarm_planner::removal_caveat(snapshot, node);
+                format!(", which is down: if the node does not come back, run `{remove}`{caveat}")
             }
             _ if task.service().is_none() => ": remove the container first".to_owned(),
             _ => return None,

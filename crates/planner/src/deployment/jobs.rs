@@ -12,6 +12,7 @@ use crate::facts::node_names::removal_command;
 use crate::facts::one_shot::{is_cancelled, is_migration};
 use crate::facts::stack::services_of;
 use crate::plan::builder::UnmetDependency;
+use crate::removal_caveat;
 
 /// Holds back the new tasks of a job whose run a rollback has cancelled.
 pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -47,7 +48,8 @@ pub(crate) fn no_migration_runs(
         // The node is down, so nobody knows whether the migration has ended.
         if view.is_lost(task) {
             let command = removal_command(view, node);
-            return Err(RunningMigration::OnLostNode { name, host, command });
+            let caveat = removal_caveat(view, node);
+            return Err(RunningMigration::OnLostNode { name, host, command, caveat });
         }
         return Err(RunningMigration::Running { name, host });
     }

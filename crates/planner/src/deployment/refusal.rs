@@ -251,7 +251,7 @@ pub enum RunningMigration {
     /// Its node is down.
     #[error(
         "migration {name} may still run on {host}, which is down; if the node does not return, \
-         run `{command}`"
+         run `{command}`{caveat}"
     )]
     OnLostNode {
         /// Its name.
@@ -260,6 +260,8 @@ pub enum RunningMigration {
         host: String,
         /// The command that helps.
         command: String,
+        /// As [`removal_caveat`](crate::removal_caveat).
+        caveat: String,
     },
     /// It runs.
     #[error(

@@ -19,7 +19,7 @@ use super::wording::{fault, in_words};
 use super::{pools, space};
 use crate::facts::node_names::hostname;
 use crate::volumes::failover::is_pending;
-use crate::volumes::recovery::{forced_reset, is_stranded};
+use crate::volumes::recovery::{forced_reset, is_stranded, left_writes_cost};
 use crate::{VolumeStatus, recovery_advice};
 
 /// Maximum number of resets in the advice. The next ones appear when these are done.
@@ -137,7 +137,7 @@ fn down_advice(
     // An automatic failover is about to happen, so advise neither a recovery nor a removal. A forced failover would
     // not wait for the lease to end, and removing the node would prevent the automatic one.
     if volumes.iter().any(|status| is_pending(view, &status.volume, observed.now)) {
-        if resets.is_empty() {
+        if resets.is_none() {
             return "wait for the automatic failover".into();
         }
         let action = format!("{comeback}; only some of its volumes fail over automatically");
@@ -148,7 +148,7 @@ fn down_advice(
     // left to recover or to reset.
     if let Some(recovery) = recovery(view, node) {
         remedies.push(recovery);
-    } else if resets.is_empty() {
+    } else if resets.is_none() {
         remedies.push(removal(view, node, volumes));
     }
     // A reset gives up data, so don't advise it for a node that may only be restarting.
@@ -158,17 +158,18 @@ fn down_advice(
     Advice::of(remedies)
 }
 
-/// A reset for each stranded volume that a service needs, and that will not fail over automatically.
+/// One remedy that resets each stranded volume that a service needs, and that will not fail over automatically.
 fn forced_resets(
     view: &Snapshot,
     observed: &Observations,
     volumes: &[&VolumeStatus],
-) -> Vec<Remedy> {
+) -> Option<Remedy> {
     let mounted = volumes.iter().filter(|status| !status.services.is_empty());
     let stranded = mounted.filter(|status| {
         !is_pending(view, &status.volume, observed.now) && is_stranded(view, &status.volume)
     });
-    stranded.take(MAX_RESETS).map(|status| forced_reset(view, &status.volume)).collect()
+    let stranded = Vec::from_iter(stranded.take(MAX_RESETS).map(|status| &*status.volume));
+    forced_reset(view, &stranded)
 }
 
 /// How to get the node back, with all its data.
@@ -245,20 +246,22 @@ fn new_address(view: &Snapshot, node: &Node) -> Option<String> {
 fn removal(view: &Snapshot, node: &Node, volumes: &[&VolumeStatus]) -> Remedy {
     let command = node.removal_command(view.namesakes(node), volumes.len());
     let action = format!("if the host is lost: `{command}`");
+    let left_writes = left_writes_cost(view, node);
     if !volumes.is_empty() {
         let names = Vec::from_iter(volumes.iter().map(|status| status.volume.name())).join(", ");
-        return Remedy::losing(
-            Loss::NodeData,
-            action,
-            format!("gives up the data of volumes {names}"),
-        );
+        let mut costs = vec![format!("gives up the data of volumes {names}")];
+        costs.extend(left_writes);
+        return Remedy::losing(Loss::NodeData, action, costs.join("; "));
     }
     let cost = if node.is_manager() {
         "leaves one manager fewer; automatic failover needs three"
     } else {
         "leaves one node fewer for tasks and standby copies"
     };
-    Remedy::losing(Loss::Protection, action, cost)
+    match left_writes {
+        Some(writes) => Remedy::losing(Loss::RecentWrites, action, format!("{writes}; {cost}")),
+        None => Remedy::losing(Loss::Protection, action, cost),
+    }
 }
 
 /// What to do about a node that has not connected since the cluster was restored. A user restores a cluster

@@ -18,6 +18,7 @@ use super::refusal::SpecConflict;
 use crate::allocate::should_encrypt;
 use crate::facts::constraint;
 use crate::facts::node_names::removal_command;
+use crate::removal_caveat;
 
 /// Rejects a published port if a process of any node listens on it, or a container without a
 /// service publishes it. Otherwise that process, such as sshd, would lose its clients.
@@ -176,7 +177,9 @@ fn unless_gone(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> String {
     if nodes().any(|node| node.status.state != NodeState::Down) {
         return String::new();
     }
-    format!(". It is down: if it does not come back, run `{}`", removal_command(snapshot, first))
+    let command = removal_command(snapshot, first);
+    let caveat = removal_caveat(snapshot, first);
+    format!(". It is down: if it does not come back, run `{command}`{caveat}")
 }
 
 /// `node a`, or `node a and 4 more` if several nodes match; `None` if no node matches.

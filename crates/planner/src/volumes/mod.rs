@@ -58,7 +58,7 @@ pub use operations::{
 pub use orphan::check_orphaned_writer;
 pub use pauses::announced_pauses;
 pub use placement::image_volumes;
-pub use recovery::recovery_advice;
+pub use recovery::{recovery_advice, removal_caveat};
 pub use removal::{forget_volume, release_volume};
 pub use repository::repository_refusal;
 pub use review::{VolumeReview, review_volumes, scope_change};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::advice::{Loss, Remedy};
 use swarm_types::timeline::Lineage;
-use swarm_types::{NodeId, Service, Volume, VolumeId};
+use swarm_types::{Node, NodeId, Service, Volume, VolumeId};
 
 use super::group::VolumeGroup;
 use super::history::period;
@@ -153,13 +153,40 @@ pub(crate) fn is_stranded(view: &Snapshot, volume: &Volume) -> bool {
     Recovery::of(view, volume).is_none() && replaceable(view, volume).is_none()
 }
 
-/// The last resort for a [stranded](is_stranded) volume whose host is down.
-pub(crate) fn forced_reset(view: &Snapshot, volume: &Volume) -> Remedy {
-    let name = volume.name();
-    let action = format!(
-        "if the host is lost, make sure that it is off, and run `swarm volume reset --force {name}`"
-    );
-    Remedy::losing(Loss::VolumeData, action, empty_start(view, volume))
+/// The last resort for the [stranded](is_stranded) volumes of a host that is down; `None` without volumes. Each
+/// needs its own command.
+pub(crate) fn forced_reset(view: &Snapshot, volumes: &[&Volume]) -> Option<Remedy> {
+    if volumes.is_empty() {
+        return None;
+    }
+    let commands =
+        volumes.iter().map(|volume| format!("`swarm volume reset --force {}`", volume.name()));
+    let commands = Vec::from_iter(commands).join(" and ");
+    let action = format!("if the host is lost, make sure that it is off, and run {commands}");
+    let costs = Vec::from_iter(volumes.iter().map(|volume| empty_start(view, volume)));
+    Some(Remedy::losing(Loss::VolumeData, action, costs.join("; ")))
+}
+
+/// What the removal of the node costs if automatic failovers have left writes in its old copies; `None` otherwise.
+pub(crate) fn left_writes_cost(view: &Snapshot, node: &Node) -> Option<String> {
+    let with_writes = node.volumes.iter().filter(|copy| {
+        let volume = copy.mark.and_then(|mark| view.volume(&mark.volume));
+        let old = volume.and_then(|volume| volume.old_copy(&copy.name, copy.mark));
+        old.and_then(|old| old.lost_writes).is_some_and(|lost| lost.node == node.id)
+    });
+    let mut names = Vec::from_iter(with_writes.map(|copy| copy.name.as_str()));
+    if names.is_empty() {
+        return None;
+    }
+    names.sort_unstable();
+    Some(format!("gives up the writes that a failover has left only in {}", names.join(", ")))
+}
+
+/// The text that follows a command which removes the node: a space and, in parentheses, the loss of the writes
+/// that failovers have left there. Empty without such writes.
+#[must_use]
+pub fn removal_caveat(view: &Snapshot, node: &Node) -> String {
+    left_writes_cost(view, node).map(|cost| format!(" ({cost})")).unwrap_or_default()
 }
 
 /// The cost of a reset.

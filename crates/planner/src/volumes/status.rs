@@ -242,7 +242,7 @@ fn outage_advice(view: &Snapshot, volume: &Volume, node: &Node) -> Advice {
         &format!(", and add --force if {host} cannot report that its task has stopped");
     remedies.push(way_out);
     if is_down && is_stranded(view, volume) {
-        remedies.push(forced_reset(view, volume));
+        remedies.extend(forced_reset(view, &[volume]));
     }
     Advice::of(remedies)
 }

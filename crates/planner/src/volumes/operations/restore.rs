@@ -239,11 +239,15 @@ fn mismatch_warning(
         return None;
     }
     names.sort_unstable();
+    let names = names.join(", ");
+    let mismatch = format!("volume {} may no longer match the data in {names}", request.volume);
+    // The user replaces lost data, and doesn't want to go back. The other volumes may have just failed over.
+    if !is_readable(view, first) {
+        return Some(mismatch);
+    }
     Some(format!(
-        "volume {} may no longer match the data in {}: `swarm stack restore {stack} --at \
-         TIME` restores a stack's volumes together",
-        request.volume,
-        names.join(", ")
+        "{mismatch}: `swarm stack restore {stack} --at TIME` restores a stack's volumes together, \
+         which also sets aside the later writes to {names}"
     ))
 }
 

@@ -4,9 +4,9 @@ use swarm_types::advice::{Advice, Loss};
 use swarm_types::object::pool::PoolReport;
 use swarm_types::problem::Problem;
 
-use super::Rig;
 use super::auto_failover::protected;
 use super::operations::{SECOND, assert_has};
+use super::{Rig, constrain};
 
 fn find(rig: &Rig, key_end: &str) -> Option<Problem> {
     rig.world.problems().into_iter().find(|problem| problem.key.ends_with(key_end))
@@ -33,6 +33,25 @@ fn dead_host_of_an_unprotected_volume_is_started_before_a_reset() {
     let of_volume = rig.status("data").problem.expect("its node is down").to_fault().advice;
     assert_eq!(of_volume.remedies().first().map(|remedy| remedy.loss), Some(Loss::Nothing));
     assert_eq!(of_volume.remedies().last(), advice.remedies().last());
+}
+
+#[test]
+fn resets_that_are_all_needed_are_one_remedy() {
+    let mut rig = Rig::new(2);
+    rig.service("cache", 1, &["data"], |spec| constrain(spec, 1));
+    rig.service("queue", 1, &["jobs"], |spec| constrain(spec, 1));
+    rig.run();
+
+    rig.world.down(rig.nodes[1]);
+    rig.run();
+
+    let advice = find(&rig, &format!("node/{}", rig.nodes[1])).expect("it is down").advice;
+    assert_eq!(losses(&advice), [Loss::Nothing, Loss::VolumeData]);
+    let reset = &advice.remedies()[1];
+    for (service, volume) in [("cache", "data"), ("queue", "jobs")] {
+        assert_has(&reset.action, &format!("`swarm volume reset --force {volume}`"));
+        assert_has(&reset.cost, &format!("service {service} starts empty"));
+    }
 }
 
 #[test]
@@ -79,6 +98,9 @@ fn writes_left_by_a_failover_are_rescued_before_their_removal() {
     let advice = find(&rig, "volume/pg/failover/1").expect("it has failed over").advice;
     assert_eq!(losses(&advice), [Loss::Nothing, Loss::RecentWrites]);
     assert_has(&advice.remedies()[0].action, "`swarm volume export --node n0 ");
+    let of_node = find(&rig, &format!("node/{}", rig.nodes[0])).expect("it is down").advice;
+    assert_eq!(losses(&of_node), [Loss::Nothing, Loss::RecentWrites]);
+    assert_has(&of_node, "node rm n0` (gives up the writes that a failover has left only in pg");
 }
 
 #[test]

@@ -183,7 +183,27 @@ fn restore_of_one_volume_names_the_others_of_its_stack() {
 
     let warnings = rig.start(Restore, "pg", None, |it| it.source = Some(history_source("pg")));
 
-    assert_has(&warnings.unwrap().concat(), "may no longer match the data in files");
+    let warnings = warnings.unwrap().concat();
+    assert_has(&warnings, "may no longer match the data in files");
+    assert_has(&warnings, "also sets aside the later writes to files");
+}
+
+#[test]
+fn restore_of_a_volume_on_a_lost_host_does_not_suggest_rewinding_its_stack() {
+    let (mut rig, services) = shop();
+    rig.world.down(rig.nodes[0]);
+    rig.world.update(services[0], |spec| constrain(spec, 1));
+    rig.run();
+
+    let source = RestoreSource { node: Some(rig.nodes[1]), ..history_source("pg") };
+    let warnings = rig.start(Restore, "pg", Some(1), |it| {
+        it.source = Some(source);
+        it.force = true;
+    });
+
+    let warnings = warnings.unwrap().concat();
+    assert_has(&warnings, "may no longer match the data in files");
+    assert!(!warnings.contains("stack restore"), "{warnings}");
 }
 
 #[test]
