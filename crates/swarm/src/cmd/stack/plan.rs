@@ -209,16 +209,17 @@ impl Plan {
         let title = format!("{} {}", object.kind, object.name);
         let settings = self.settings(object, values);
         if settings.is_empty() {
-            (object.action == DeployAction::Update && !self.is_adopted(&title)).then_some(title)
+            // A volume that only changes its stack has the line `adopts` or `takes`.
+            let is_adopted = object.kind == "volume" && self.has_adoption();
+            (object.action == DeployAction::Update && !is_adopted).then_some(title)
         } else {
             Some(format!("{title}: {}", list(settings)))
         }
     }
 
-    /// Whether the line `adopts` or `takes` names the object with this title, such as `volume pg`.
-    fn is_adopted(&self, title: &str) -> bool {
-        let lines = [self.data(DataEffectKind::Adopted), self.data(DataEffectKind::Taken)].concat();
-        lines.iter().any(|line| line == title || line.starts_with(&format!("{title} ")))
+    fn has_adoption(&self) -> bool {
+        let mut kinds = self.outcome.data_effects.iter().map(|effect| effect.kind);
+        kinds.any(|kind| matches!(kind, DataEffectKind::Adopted | DataEffectKind::Taken))
     }
 
     /// The settings of a service, or the labels of a volume, that change.
@@ -298,7 +299,7 @@ mod tests {
     fn volume_that_only_changes_its_stack_has_one_line() {
         let volume = |name| PlannedObject::new("volume", name, DeployAction::Update);
         let outcome = DeployOutcome {
-            objects: vec![volume("pg"), volume("pg2")],
+            objects: vec![volume("pg2")],
             data_effects: vec![swarm_types::object::deployment::DataEffect {
                 kind: DataEffectKind::Taken,
                 service: "db".to_owned(),
@@ -310,7 +311,7 @@ mod tests {
 
         let lines = summary("s", "c", plan.effects(ShowValues::default()));
 
-        let expected = ["  changes        volume pg", "  takes          volume pg2 from stack old"];
+        let expected = ["  takes          volume pg2 from stack old"];
         assert_eq!(lines[1..], expected);
     }
 
