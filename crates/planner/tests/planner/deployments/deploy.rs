@@ -309,5 +309,5 @@ fn deploy_waits_for_the_removal_of_its_stack() {
     let update = rig.plan_update("s_db", |spec| spec.task.force_update += 1);
 
     assert!(plan.blocked_by.unwrap().starts_with("stack s is being removed"));
-    assert!(format!("{:?}", update.unwrap_err()).contains("stack s is being removed"));
+    assert!(update.unwrap_err().to_string().contains("stack s is being removed"));
 }

@@ -186,6 +186,7 @@ fn fork_adopts_no_volume_and_loses_none() {
     let mut rig = running(&files("s"));
     let claiming_fork = forking(&rig, claiming("f", "f_extra"));
     rig.deploy(&project("t", "other:1", "f_extra"));
+    rig.pass(10);
 
     assert!(adopts(&mut rig, &claiming("g", "f_extra"), "f_extra"));
     assert!(!adopts(&mut rig, &claiming_fork, "f_extra"));

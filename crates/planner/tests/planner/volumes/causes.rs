@@ -47,7 +47,7 @@ fn web(rig: &mut Rig, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
 fn database() -> Rig {
     let mut rig = Rig::new(3);
     rig.world.set_history_limit(5);
-    rig.create_on(0, "pg");
+    rig.create_in_shop(0, "pg");
     rig.service("db", 1, &["pg"], in_stack);
     rig.run();
     rig

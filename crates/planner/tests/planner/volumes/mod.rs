@@ -118,6 +118,12 @@ impl Rig {
         self.edit_disk(number, |disk| _ = disk.insert(name.to_owned(), plain(name)));
     }
 
+    /// Creates a volume on a node, with the label of the stack `shop`.
+    fn create_in_shop(&mut self, number: usize, name: &str) {
+        let copy = ReportedVolume { stack: "shop".to_owned(), ..plain(name) };
+        self.edit_disk(number, |disk| _ = disk.insert(name.to_owned(), copy));
+    }
+
     /// A service called `name` that has not been planned.
     fn service(
         &mut self,

@@ -265,6 +265,7 @@ fn host_that_dies_just_after_a_restore_is_recovered_from_the_history_on_its_stan
             ..SavedState::of_backup("pg", saved)
         }
     });
+    rig.store_backup("pg", &[1000]);
     let source = RestoreSource { taken_at: Some(good.until), ..history_source("pg") };
     rig.start(Restore, "pg", None, |it| it.source = Some(source)).unwrap();
     let generation = rig.status("pg").volume.generation;

@@ -29,7 +29,7 @@ fn in_shop(spec: &mut ServiceSpec) {
 fn shop(key: &str, value: &str) -> Rig {
     let mut rig = Rig::with_repository(3);
     for (name, node) in VOLUMES.into_iter().zip([0, 0, 1]) {
-        rig.create_on(node, name);
+        rig.create_in_shop(node, name);
         rig.service(name, 1, &[name], in_shop);
         rig.finish();
         rig.label(name, key, value).expect("it is valid");
