@@ -167,6 +167,9 @@ fn stopped_task_gives_way_to_volume_rm_but_a_stopped_container_does_not() {
     for mount in ["data:/data", "./folder:/data"] {
         let _ = deploy(&node, &server("db", mount), "up -p s --yes").ok();
     }
+    // The first revision keeps the volume for a rollback.
+    let kept = node.swarm(&["volume", "rm", "s_data"]);
+    let _ = kept.follow("stack forget", |words| node.swarm(words)).ok();
     let run = "run --name plain --network none -v s_data:/data db:1 true";
     let _ = node.swarm(&Vec::from_iter(run.split(' '))).ok();
 
