@@ -1,6 +1,7 @@
 //! The btrfs pool of a node, which holds the volumes that need snapshots.
 
 use super::space::SpaceHolder;
+use super::volume_operation::OperationKind;
 use crate::fault::{CopyFault, OperationFault};
 use crate::{Node, Timestamp, Volume, VolumeId};
 
@@ -73,10 +74,15 @@ pub fn pool_leftovers<'n, 'v>(
     for copy in node.volumes.iter().filter(|copy| copy.is_pooled) {
         let volume =
             volumes.iter().find(|it| copy.mark.is_some_and(|mark| mark.volume == it.id))?;
-        let record = volume.superseded_copy(node.id, &copy.name, copy.mark)?;
-        // A failover or a restore has left it, so it may have later writes.
-        if !record.snapshot.is_empty() || record.joins_history {
-            return None;
+        // The way out of the pool leaves a copy whose writes have all been copied.
+        let old = volume.old_copy(&copy.name, copy.mark);
+        let is_converted = old.is_some_and(|old| old.cause == Some(OperationKind::Convert));
+        if !is_converted {
+            let record = volume.superseded_copy(node.id, &copy.name, copy.mark)?;
+            // A failover or a restore has left it, so it may have later writes.
+            if !record.snapshot.is_empty() || record.joins_history {
+                return None;
+            }
         }
         // Under the volume's own name, it could become the current copy again.
         if copy.name == volume.name() {

@@ -3,7 +3,7 @@
 use std::fs;
 
 use netns_test::{Disk, FileSystem};
-use node_test::Ran;
+use node_test::{Ran, until};
 
 use super::Rig;
 use super::history::{stop_growth, write_random};
@@ -62,7 +62,11 @@ fn prune_empties_a_pool_only_after_its_volumes_have_left() {
     let _ = deploy(&rig, "", "", "--yes").ok();
     let snapshots = pool.history();
     assert!(!snapshots.is_empty());
-    rig.refuses("volume prune --pool w1", "deletes the history of volume pg");
+    until("the node has reported the old copy", || {
+        let asked = rig.swarm("volume prune --pool w1");
+        let losses = "deletes the history of volume pg, the old copy pg.stale-1 on w1";
+        if asked.refusal().contains(losses) { Ok(()) } else { Err(asked.to_string()) }
+    });
 
     rig.run("volume prune --force --pool w1");
 
