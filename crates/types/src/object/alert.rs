@@ -25,7 +25,7 @@ pub struct Alert {
 impl Alert {
     /// Maximum number of alerts in a cluster.
     pub const MAX_COUNT: usize = 16;
-    /// Maximum length of [`Self::sent`]. Further problems wait until one of these is over.
+    /// Maximum length of [`Self::sent`]. A further fault displaces a warning; otherwise problems wait.
     pub const MAX_SENT: usize = 1_000;
 }
 
