@@ -295,6 +295,11 @@ pub(crate) fn make_writable(subvolume: &File) -> io::Result<()> {
     call(subvolume, _IOW::<u64>(MAGIC, 26), &mut (Access::Writable as u64))
 }
 
+/// Also commits.
+pub(crate) fn make_read_only(subvolume: &File) -> io::Result<()> {
+    call(subvolume, _IOW::<u64>(MAGIC, 26), &mut (Access::ReadOnly as u64))
+}
+
 /// Commits, and wakes the thread that frees the blocks of destroyed subvolumes.
 pub(crate) fn sync(root: &File) -> io::Result<()> {
     call(root, _IO(MAGIC, 8), &mut ())

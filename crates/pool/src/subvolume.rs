@@ -86,10 +86,33 @@ pub fn create(path: &Path) -> Result<(), Error> {
 ///
 /// [`Error::NestedSubvolume`], and those of [`create`].
 pub fn snapshot(source: &Path, path: &Path) -> Result<(), Error> {
+    take_snapshot(source, path, Access::ReadOnly)
+}
+
+/// As [`snapshot`], but `edit` may change the files at `path` before they become read-only. A crash can leave
+/// the snapshot writable, and btrfs then refuses to send it.
+///
+/// # Errors
+///
+/// Those of [`snapshot`] and of `edit`. No snapshot stays.
+pub fn edited_snapshot(
+    source: &Path,
+    path: &Path,
+    edit: impl FnOnce() -> io::Result<()>,
+) -> Result<(), Error> {
+    take_snapshot(source, path, Access::Writable)?;
+    let sealed = edit().and_then(|()| btrfs::make_read_only(&open(path)?));
+    if sealed.is_err() {
+        destroy(path)?;
+    }
+    sealed.map_err(Error::io("complete a snapshot"))
+}
+
+fn take_snapshot(source: &Path, path: &Path, access: Access) -> Result<(), Error> {
     refuse_nested(source)?;
     let _lock = NoteLock::take(source);
     let quiet = Quiet::ongoing(source);
-    let take = || clone(source, path, Access::ReadOnly);
+    let take = || clone(source, path, access);
     with_folder(path, || take().map_err(Error::io("take a snapshot")))?;
     // Without copy-on-write, a direct write that began during the snapshot may still go to blocks that
     // the snapshot shares. btrfs waits for the source's writes before it finds that the name is taken,

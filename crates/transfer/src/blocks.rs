@@ -78,6 +78,30 @@ pub async fn copy_blocks(
     Ok(try_join_all(threads).await?.into_iter().sum())
 }
 
+/// As [`copy_blocks`], for one open file and on the calling thread. It copies only content and size, and leaves
+/// an equal `target` untouched.
+///
+/// # Errors
+///
+/// A read or write fails.
+pub fn update_file(source: &File, target: &File) -> io::Result<u64> {
+    let stat = source.metadata()?;
+    if target.metadata()?.len() != stat.len() {
+        target.set_len(stat.len())?;
+    }
+    let pair =
+        Pair { source: source.try_clone()?, target: target.try_clone()?, mtime: stat.modified()? };
+    let mut buffers = Buffers { source: vec![0; BUFFER], target: vec![0; BUFFER] };
+    let mut written = 0;
+    let mut offset = 0;
+    while offset < stat.len() {
+        let start = pair.skip_hole(offset..stat.len())?;
+        offset = stat.len().min(start + BUFFER as u64);
+        written += pair.update(start..offset, &mut buffers)?;
+    }
+    Ok(written)
+}
+
 /// What the threads share.
 struct Work {
     queue: Mutex<Queue>,

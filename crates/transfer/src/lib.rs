@@ -31,13 +31,14 @@ mod space;
 mod top_folder;
 mod trial;
 
-pub use blocks::copy_blocks;
+pub use blocks::{copy_blocks, update_file};
 pub use cgroup::Writers;
 pub use error::Error;
 pub use freeze::{Pause, Turn, frozen};
 pub use mirror::{Baseline, Mirror};
 pub use progress::Progress;
 pub use rsync::{Destination, Folder, Pass, receive};
+pub use sandbox::forbid_writing_below;
 pub use snapshot::{Frozen, OnCopied, Party, PlainCopies};
 pub use space::{Usage, check_space, sync, usage};
 pub use trial::{Tool, try_sandbox};

@@ -24,6 +24,8 @@ pub const BACKUP_SERVICE_LABEL: &str = "swarm.backup.service";
 pub const BACKUP_PATH_LABEL: &str = "swarm.backup.path";
 /// Label with the period for which snapshots are kept.
 pub const HISTORY_LABEL: &str = "swarm.volume.history";
+/// Label with the directory of a pooled volume that stays on the host's file system.
+pub const LOG_LABEL: &str = "swarm.volume.log";
 /// Label with the interval of standby copies.
 pub const STANDBY_LABEL: &str = "swarm.volume.standby";
 /// Label with the longest period of writes that an automatic failover may lose.
@@ -68,6 +70,8 @@ pub struct VolumePolicy {
     pub rate_limit: Option<u64>,
     /// See [`SHARED_LABEL`].
     pub is_shared: bool,
+    /// See [`LOG_LABEL`]. Relative to the volume, and without `..`. Only set with `history` or `standby`.
+    pub log: Option<String>,
 }
 
 impl VolumePolicy {
@@ -131,6 +135,7 @@ mod tests {
             (BACKUP_SERVICE_LABEL, &[], &["db"]),
             (BACKUP_PATH_LABEL, &["dumps", "a/b/"], &["", ".", "/data/dumps", "a/../../b"]),
             (HISTORY_LABEL, &["1m", "24h"], &["", "59s", "true"]),
+            (LOG_LABEL, &[], &["pg_wal"]),
             (STANDBY_LABEL, &["5m"], &["", "0s", "true"]),
             (MAX_PAUSE_LABEL, &["500ms"], &["0s", "2"]),
             (RATE_LIMIT_LABEL, &["50m"], &["0", "fast"]),

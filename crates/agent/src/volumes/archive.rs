@@ -42,6 +42,7 @@ pub fn export_volume<'a>(
         }
         let mounters = Mounters::of(runtime, vec![volume.name.clone()]).await?;
         if mounters.running().next().is_none() {
+            runtime.mount_log(&volume).await?;
             // This needs no space, so it also works on a full disk.
             archive::export(&volume.mountpoint, output).await?;
             return mounters.check_no_start().await;

@@ -89,10 +89,29 @@ impl LocalSnapshot {
         staging: &StagingDir,
         rules: PauseRules<'_>,
     ) -> Result<Self, CopyFailure> {
-        if let [] | [Volume { is_pooled: true, .. }] = volumes {
+        let needs_freeze = match volumes {
+            [] => false,
+            [volume] if volume.is_pooled => runtime.precopy_log(volume).await?,
+            _ => true,
+        };
+        if !needs_freeze {
             return Self::of_pooled(volumes, staging).await;
         }
         Freeze::new(runtime, volumes, staging, rules, None).run().await
+    }
+
+    /// As [`Self::take`], for one pooled volume.
+    pub(super) async fn take_pooled(
+        runtime: &Runtime,
+        volume: &Volume,
+        staging: &StagingDir,
+        rules: PauseRules<'_>,
+    ) -> Result<VolumeSnapshot, CopyFailure> {
+        let mut taken = Self::take(runtime, std::slice::from_ref(volume), staging, rules).await?;
+        taken
+            .snapshots
+            .remove(&volume.name)
+            .ok_or_else(|| CopyFailure::bug("a snapshot is missing"))
     }
 
     /// As [`Self::take`], but the containers are frozen together with those of other nodes.
@@ -187,6 +206,9 @@ impl<'a> Freeze<'a> {
         if !self.plain.is_empty() {
             let parties = self.cast().await?.parties;
             copies.prepare(&parties).await?;
+        }
+        for volume in self.volumes {
+            self.runtime.precopy_log(volume).await?;
         }
         // A snapshot first writes the volume's dirty pages. Most of that can precede the freeze.
         if let Some(volume) = self.volumes.iter().find(|it| it.is_pooled) {

@@ -144,6 +144,7 @@ impl NodeVolumes {
                 self.advance_running().await;
                 advanced_at = Instant::now();
             }
+            self.note_initialized().await;
             changes.mark_unchanged();
             pauses.mark_unchanged();
             match self.report().await {

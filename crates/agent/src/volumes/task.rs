@@ -7,7 +7,7 @@ use swarm_proto::{field, v1};
 use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume};
 use swarm_types::fault::{CopyFault, Output, TaskFault};
 use swarm_types::object::volume::{CurrentCopy, RequiredCopy, has_compose_rules};
-use swarm_types::{Task, TaskId};
+use swarm_types::{Task, TaskId, TaskState};
 use tonic::Code;
 use tracing::warn;
 
@@ -102,7 +102,29 @@ impl NodeVolumes {
         if !started.is_empty() {
             self.started().insert(task.id, started);
         }
-        self.guard_image(task, Some(task.id.as_str())).await
+        self.guard_image(task, Some(task.id.as_str())).await?;
+        for (name, required) in copies(task) {
+            let wanted = required.log.as_deref().unwrap_or_default();
+            self.runtime.arrange_log(name, wanted).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Lets the next start split the logs of the volumes on which a task is healthy.
+    pub(super) async fn note_initialized(&self) {
+        let mut names = Vec::new();
+        for local in self.tasks.subscribe().borrow().values() {
+            let status = &local.task.status;
+            if status.state == TaskState::Running && !status.unhealthy {
+                let with_log = copies(&local.task).into_iter().filter(|(_, it)| it.log.is_some());
+                names.extend(with_log.map(|(name, _)| name.to_owned()));
+            }
+        }
+        for name in names {
+            if let Err(error) = self.runtime.note_initialized(&name).await {
+                warn!(volume = name, %error, "cannot mark a volume");
+            }
+        }
     }
 
     /// Raises the revisions of the copies on which tasks run, also of tasks that an earlier agent has

@@ -48,7 +48,7 @@ use crate::deployment::{
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::volumes::operations::release_point;
-use crate::volumes::pool::departures;
+use crate::volumes::pool::{departures, log_changes};
 use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
 use write::Write;
@@ -237,6 +237,7 @@ fn check_deployment(
     }
     plan.warnings.extend(release_point::plan_warnings(&effect.after));
     plan.warnings.extend(departures(cx.view, &effect.after));
+    plan.warnings.extend(log_changes(cx.view, &effect.after));
     plan.data_effects.extend(data_effects::of_conversions(cx.view, &effect.after));
     plan.data_effects.sort();
     plan.data_effects.dedup();

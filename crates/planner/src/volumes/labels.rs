@@ -16,7 +16,7 @@ use super::failover;
 use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::operations::running::VolumeDecision;
-use super::pool::announcement;
+use super::pool::{announcement, log_change};
 use super::refusal::VolumeRefusal;
 use crate::facts::mounts::{Mounter, is_unmanaged, was_created_with_options};
 use crate::facts::size_limits::check_volume_labels;
@@ -63,6 +63,9 @@ pub fn update_labels(
         warnings.extend(missing_repository(view, name, policy).map(|fault| fault.with_advice()));
     }
     warnings.extend(group_warnings(view, volume, policy));
+    if volume.policy().log != policy.log {
+        warnings.push(log_change(name));
+    }
 
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);

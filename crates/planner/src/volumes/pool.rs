@@ -18,7 +18,7 @@ pub(crate) enum Storage {
 }
 
 /// The current copy as its node reports it.
-fn reported<'v>(view: &'v Snapshot, volume: &Volume) -> Option<&'v ReportedVolume> {
+pub(crate) fn reported<'v>(view: &'v Snapshot, volume: &Volume) -> Option<&'v ReportedVolume> {
     let name = match &volume.copy {
         CurrentCopy::Adopted(name) => name,
         CurrentCopy::Recorded { .. } => volume.name(),
@@ -125,6 +125,25 @@ pub fn departures(before: &Snapshot, after: &Snapshot) -> Vec<String> {
         })
     });
     Notices::from_iter(notices).lines()
+}
+
+/// Announces each volume whose log label differs in `after`.
+pub(crate) fn log_changes(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let mut lines = Vec::new();
+    for volume in after.volumes() {
+        let old = before.volume_by_name(volume.name());
+        if old.is_some_and(|old| old.policy().log != volume.policy().log) {
+            lines.push(log_change(volume.name()));
+        }
+    }
+    lines
+}
+
+pub(super) fn log_change(volume: &str) -> String {
+    format!(
+        "the log of volume {volume} moves when its task is next replaced: `swarm service update --force \
+         SERVICE` does that with one short stop"
+    )
 }
 
 /// Announces the conversion of a volume whose group now needs the pool; `None` if it has no plain data.

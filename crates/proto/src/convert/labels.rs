@@ -69,6 +69,7 @@ mirror!(VolumePolicy {
     service: same,
     path: same,
     rate_limit: same,
+    log: same,
     is_shared: same,
 } as {
     history_ns = history: maybe_span,

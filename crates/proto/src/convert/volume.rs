@@ -38,7 +38,7 @@ mirror!(Volume {
     activity: filled,
 });
 mirror!(CopyMark { volume: id, generation: same, id: id, revision: same });
-mirror!(RequiredCopy { volume: id, generation: same, copy: need, needs_pool: same });
+mirror!(RequiredCopy { volume: id, generation: same, copy: need, needs_pool: same, log: same });
 mirror!(PoolReport {
     size: same,
     used: same,
@@ -62,6 +62,7 @@ mirror!(ReportedVolume {
     stack: same,
     has_container_writer: same,
     is_empty: same,
+    log: same,
     is_pooled: same
 } as { announced_pause_ns = announced_pause: span });
 mirror!(VolumeMount { name: same, target: same });

@@ -249,6 +249,7 @@ fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
         is_empty: is_plain_copy && has_no_entry(),
         is_unmanaged: !volume.options.is_empty(),
         is_pooled: volume.is_pooled,
+        log: super::log::split_path(volume),
         has_container_writer: false,
         announced_pause: std::time::Duration::ZERO,
         stack: stack.cloned().unwrap_or_default(),
@@ -366,7 +367,7 @@ mod tests {
     }
 
     fn required(generation: u64, copy: CurrentCopy) -> RequiredCopy {
-        RequiredCopy { volume: VolumeId::MIN, generation, copy, needs_pool: false }
+        RequiredCopy { volume: VolumeId::MIN, generation, copy, needs_pool: false, log: None }
     }
 
     fn create(dir: &Path, name: &str, content: &str) {

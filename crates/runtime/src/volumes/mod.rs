@@ -9,6 +9,7 @@
 //! - [`images`]: records which images ran on a copy. [`checkpoint`] finds changes since then.
 //! - [`staging`]: folders in which copies are made. [`activity`] counts starts and freezes for them.
 //! - [`pooled`]: keeps volumes in the btrfs pool, where they have [`snapshots`]. [`links`] own both.
+//! - [`log`]: keeps one directory of a pooled volume outside the pool, and makes each snapshot whole.
 //! - [`history`]: keeps the earlier states of pooled volumes.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
@@ -33,6 +34,7 @@ pub(crate) mod history;
 mod holders;
 mod images;
 mod links;
+pub(crate) mod log;
 pub(crate) mod options;
 mod pooled;
 pub(crate) mod size;

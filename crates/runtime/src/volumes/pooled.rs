@@ -127,6 +127,10 @@ impl Runtime {
         if let Some(fault) = found.as_ref().and_then(|it| it.fault.as_ref()) {
             warn!(%fault, "cannot use the pool");
         }
+        let works = |report: &PoolReport| report.fault.is_none();
+        if found.as_ref().is_some_and(works) && !known.as_ref().is_some_and(works) {
+            self.mount_logs().await;
+        }
         self.pool_report.send_replace(found);
         self.volume_changes.send_replace(());
     }

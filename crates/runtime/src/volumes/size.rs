@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Statx, StatxFlags, openat, statx};
 use rustix::io::Errno;
 
-use super::store;
+use super::{Volume, log, store};
 use crate::{Error, Runtime};
 
 /// Maximum number of nested directories. Each level needs a file descriptor.
@@ -42,7 +42,7 @@ impl Runtime {
                         let count = left.len() - index;
                         let share = end.saturating_duration_since(now)
                             / count.try_into().unwrap_or(u32::MAX);
-                        let size = measure(&volume.mountpoint, now + share);
+                        let size = measure_with_log(dir, volume, now + share);
                         sizes.extend(size.map(|size| (volume.name.clone(), size)));
                     }
                     left.retain(|volume| !sizes.contains_key(&volume.name));
@@ -61,6 +61,16 @@ pub struct VolumeSize {
     pub disk: u64,
     /// The lengths of the files.
     pub content: u64,
+}
+
+fn measure_with_log(dir: &Path, volume: &Volume, deadline: Instant) -> Option<VolumeSize> {
+    let mut total = measure(&volume.mountpoint, deadline)?;
+    for plain in log::plain_folders(&dir.join(&volume.name)).ok()? {
+        let size = measure(&plain, deadline)?;
+        total.disk = total.disk.saturating_add(size.disk);
+        total.content = total.content.saturating_add(size.content);
+    }
+    Some(total)
 }
 
 /// `None` after the deadline, and if a directory cannot be read or is nested too deeply.

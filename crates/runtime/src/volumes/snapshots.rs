@@ -13,6 +13,7 @@ use swarm_pool::subvolume;
 use swarm_types::object::pool::PoolReport;
 use swarm_types::{CopyId, IdSource, NodeId};
 
+use super::log::Log;
 use super::{NewVolume, StagingDir, Volume, links, pooled, store};
 use crate::{Error, Runtime};
 
@@ -67,7 +68,10 @@ pub(super) fn is_unchanged(dir: &Path, name: &str, id: CopyId) -> Result<bool, E
     let Some(snapshot) = list(dir, &folder)?.into_iter().find(|it| it.id == id) else {
         return Ok(false);
     };
-    Ok(subvolume::is_unchanged(&links::files(dir, &folder), &snapshot.path)?)
+    let Some(volume) = store::read(dir, name)? else { return Ok(false) };
+    // A write to a log outside the pool counts only once its copy has it.
+    Log::lock(dir, &volume)?.update_copy()?;
+    Ok(subvolume::is_unchanged(&volume.mountpoint, &snapshot.path)?)
 }
 
 /// The snapshots of one volume that must go. A full pool keeps only those for the latest peer.
@@ -156,20 +160,20 @@ impl StagingDir {
         self.change(|path, dir| list(dir, path)).await
     }
 
-    /// Takes a snapshot of a pooled volume.
+    /// Takes a snapshot of a pooled volume. If [`Runtime::precopy_log`] finds a log, its writers must be frozen
+    /// or stopped.
     ///
     /// # Errors
     ///
     /// [`Error::Pool`] and the disk's errors.
     pub async fn take_snapshot(&self, volume: &Volume) -> Result<VolumeSnapshot, Error> {
-        let Volume { name, mountpoint, .. } = volume.clone();
+        let volume = volume.clone();
         let id: CopyId = IdSource::system().draw();
         self.change(move |path, dir| {
             let link = format!("{PREFIX}{id}");
-            subvolume::snapshot(
-                &mountpoint,
-                &links::create_for_snapshot(dir, path, &link, &name)?,
-            )?;
+            let files = links::create_for_snapshot(dir, path, &link, &volume.name)?;
+            Log::lock(dir, &volume)?.snapshot(&files)?;
+            let name = volume.name;
             VolumeSnapshot::read(dir, path.join(link)).ok_or(Error::VolumeMissing { name })
         })
         .await

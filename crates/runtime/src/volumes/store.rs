@@ -19,7 +19,7 @@ use swarm_types::labels::{self, Kind};
 use swarm_types::object::volume::is_volume_name;
 
 use super::links::{self, DATA};
-use super::{NewVolume, Volume, clear, options};
+use super::{NewVolume, Volume, clear, log, options};
 use crate::Error;
 
 const DRIVER: &str = "local";
@@ -161,6 +161,7 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), Error> {
     check_name(name)?;
     let place = dir.join(name);
     options::unmount(&data(dir, name)).map_err(Error::io("unmount a volume"))?;
+    log::unmount_all(&place, &links::files(dir, &place)).map_err(Error::io("unmount a log"))?;
     // Otherwise the files of the mounted file system would be deleted.
     for folder in [&place, &links::files(dir, &place)] {
         if let Some(point) = mounted_below(folder).map_err(Error::io("read the mounts"))? {

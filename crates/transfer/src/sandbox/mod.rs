@@ -21,6 +21,7 @@ use std::process::Stdio;
 use rustix::ioctl::Opcode;
 
 use self::root::Mount;
+pub use self::root::forbid_writing_below;
 pub(crate) use self::start::Started;
 use crate::Error;
 

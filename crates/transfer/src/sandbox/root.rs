@@ -96,6 +96,15 @@ fn bind(source: &Path, point: &Path, attributes: u64) -> io::Result<()> {
     restrict(point, attributes)
 }
 
+/// Makes the mount at `point` and all mounts below it read-only.
+///
+/// # Errors
+///
+/// `point` is not a mount, or Linux is older than 5.12.
+pub fn forbid_writing_below(point: &Path) -> io::Result<()> {
+    restrict(point, libc::MOUNT_ATTR_RDONLY)
+}
+
 /// Sets attributes on a mount and on all mounts below it. Needs Linux 5.12.
 fn restrict(point: &Path, attr_set: u64) -> io::Result<()> {
     let point = CString::new(point.as_os_str().as_bytes())?;

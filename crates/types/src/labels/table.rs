@@ -549,6 +549,22 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| some(&mut it.policy.max_pause, duration(text, Duration::from_millis(1))),
     },
     Label {
+        key: policy::LOG_LABEL,
+        kinds: &[Volume],
+        value: "a folder relative to the top of the volume, such as pg_wal",
+        field: "policy.log",
+        effect: "From the next start on, this folder stays outside the pool, where commits are faster.",
+        set: |it, _, text| {
+            if !it.policy.needs_pool() {
+                return Err(explained(
+                    "it applies only with swarm.volume.history or swarm.volume.standby; add one of \
+                     them, or remove this label",
+                ));
+            }
+            some(&mut it.policy.log, relative_path(text))
+        },
+    },
+    Label {
         key: policy::SHARED_LABEL,
         kinds: &[Volume],
         value: "true or false",

@@ -111,6 +111,7 @@ impl Volume {
             generation: self.generation,
             copy: self.copy.clone(),
             needs_pool: self.needs_pool(),
+            log: self.policy().log.clone(),
         })
     }
 
@@ -321,6 +322,8 @@ pub struct RequiredCopy {
     pub copy: CurrentCopy,
     /// A new, empty copy must be in the pool.
     pub needs_pool: bool,
+    /// The directory of a pooled copy that belongs outside the pool.
+    pub log: Option<String>,
 }
 
 impl RequiredCopy {
@@ -357,6 +360,8 @@ pub struct ReportedVolume {
     pub is_pooled: bool,
     /// It is a marked plain directory without any file or folder.
     pub is_empty: bool,
+    /// The directory of this pooled volume that is outside the pool.
+    pub log: Option<String>,
     /// The images that ran on this copy.
     pub images: Vec<ImageRecord>,
 }
@@ -393,8 +398,13 @@ mod tests {
         let current =
             CopyMark { volume: VolumeId::MIN, generation: 2, id: CopyId::MIN, revision: 5 };
         let copy = CurrentCopy::Recorded { id: current.id, revision: 5 };
-        let required =
-            RequiredCopy { volume: current.volume, generation: 2, copy, needs_pool: false };
+        let required = RequiredCopy {
+            volume: current.volume,
+            generation: 2,
+            copy,
+            needs_pool: false,
+            log: None,
+        };
 
         for (mark, is_accepted) in [
             (current, true),

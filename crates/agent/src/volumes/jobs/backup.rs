@@ -47,7 +47,11 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         // A dump needs no freeze.
         folders.push(match snapshot.folder(&source.name) {
             Some(folder) => folder.to_owned(),
-            None if source.is_pooled => staging.take_snapshot(&source).await?.path,
+            None if source.is_pooled => {
+                LocalSnapshot::take_pooled(job.runtime(), &source, &staging, job.pause_rules())
+                    .await?
+                    .path
+            }
             None => source.mountpoint,
         });
     }

@@ -15,6 +15,9 @@ use crate::volumes::CopyFailure;
 pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
     job.node.task_mounters(job.names()).await?;
     let sources = job.sources().await?;
+    for source in &sources {
+        job.runtime().mount_log(source).await?;
+    }
     let folders: Vec<_> = sources.iter().map(|it| it.mountpoint.clone()).collect();
     let usages = job.measure(&folders).await?;
     let staging = &job.staging_dir().await?;

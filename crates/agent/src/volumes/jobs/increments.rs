@@ -15,6 +15,7 @@ use super::job::Job;
 use super::link::Target;
 use super::receiver::PIECE;
 use crate::volumes::CopyFailure;
+use crate::volumes::local_snapshot::LocalSnapshot;
 
 /// The transfer of one pooled volume.
 pub(super) struct Increments<'j> {
@@ -70,7 +71,10 @@ impl<'j> Increments<'j> {
         &mut self,
         rate_limit: Option<u64>,
     ) -> Result<(), CopyFailure> {
-        let snapshot = self.staging.take_snapshot(&self.source).await?;
+        let rules = self.job.pause_rules();
+        let snapshot =
+            LocalSnapshot::take_pooled(self.job.runtime(), &self.source, self.staging, rules)
+                .await?;
         self.send(snapshot, rate_limit).await
     }
 

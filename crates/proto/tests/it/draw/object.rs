@@ -188,8 +188,8 @@ fields! {
     LostWrites { node, since, until }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
-    RequiredCopy { volume, generation, copy, needs_pool }
-    ReportedVolume { name, is_unmanaged, stack, scope, mark, images, has_container_writer, announced_pause, is_pooled, is_empty }
+    RequiredCopy { volume, generation, copy, needs_pool, log }
+    ReportedVolume { name, is_unmanaged, stack, scope, mark, images, has_container_writer, announced_pause, is_pooled, is_empty, log }
     VolumeMount { name, target }
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }

@@ -184,6 +184,8 @@ struct Bind {
     source: PathBuf,
     target: PathBuf,
     read_only: bool,
+    /// The mounts below it are read-only too, such as a volume's log.
+    is_recursive: bool,
 }
 
 /// The binds and volumes of a container, outer ones first.
@@ -199,6 +201,7 @@ fn binds(spec: &Spec) -> impl Iterator<Item = Bind> {
             source: mount.source().clone()?,
             target: mount.destination().clone(),
             read_only: has(&["ro", "rro"]),
+            is_recursive: has(&["rro"]),
         })
     })
 }
@@ -215,7 +218,11 @@ impl Bind {
         mount_bind_recursive(&self.source, proc(&target))?;
         if self.read_only {
             // Reopen the target: the first descriptor refers to the file that the mount now hides.
-            forbid_writing(&top.open(&self.target, OFlags::PATH)?)?;
+            let mounted = top.open(&self.target, OFlags::PATH)?;
+            forbid_writing(&mounted)?;
+            if self.is_recursive {
+                swarm_transfer::forbid_writing_below(proc(&mounted).as_ref())?;
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use swarm_types::spec::mount::anonymous_prefix;
 use super::{Missing, Plan, Use, bad, own_volumes, target, unmounted};
 use crate::container::{ContainerConfig, RecordExtension, StoredVolume, control, list};
 use crate::volumes::fill::{self, Filling};
+use crate::volumes::log::Log;
 use crate::volumes::{Held, NewVolume, options, store, subpath};
 use crate::{Error, Runtime};
 
@@ -250,7 +251,7 @@ fn source(path: &Path, missing: Missing) -> Result<(), Error> {
     }
 }
 
-/// Mounts the file system that the volume's options name, if they do.
+/// Mounts the file system that the volume's options name, or its log outside the pool.
 fn mount(dir: &Path, name: &str) -> Result<(), Error> {
     let volume = store::read(dir, name)?;
     let volume = volume.ok_or_else(|| Error::VolumeMissing { name: name.into() })?;
@@ -259,6 +260,7 @@ fn mount(dir: &Path, name: &str) -> Result<(), Error> {
         None if volume.is_pooled && !volume.mountpoint.is_dir() => {
             Err(bad("its pool is unavailable: `swarm doctor` says why".to_owned()))
         }
+        None if volume.is_pooled => Log::lock(dir, &volume)?.mount(),
         None => Ok(()),
         Some(mount_spec) => {
             let mounted = options::mount(&mount_spec, &volume.mountpoint);

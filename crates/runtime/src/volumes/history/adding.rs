@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_pool::subvolume;
 use swarm_types::fault::CopyFault;
 use swarm_types::history::{HistorySnapshot, SnapshotReason};
 use swarm_types::{CopyId, IdSource, OperationId, Timestamp, VolumeId};
@@ -14,6 +13,7 @@ use swarm_types::{CopyId, IdSource, OperationId, Timestamp, VolumeId};
 use super::folder::{Folder, fault};
 use super::{HistorySettings, KeptSnapshot, READ, retention};
 use crate::volumes::copies::read_mark;
+use crate::volumes::log::Log;
 use crate::volumes::snapshots::PARTIAL;
 use crate::volumes::{
     self, NewVolume, StagingDir, Volume, VolumeSnapshot, images, links, pooled, store,
@@ -197,7 +197,7 @@ pub(super) fn keep_copy(dir: &Path, name: &str, about: HistorySnapshot) -> Resul
     let folder = dir.join(name);
     let link = folder.join(LAST);
     let path = links::create_for_snapshot(dir, &folder, LAST, &about.name)?;
-    let taken = subvolume::snapshot(&copy.mountpoint, &path).map_err(Error::from);
+    let taken = Log::lock(dir, &copy).and_then(|log| log.snapshot(&path));
     let kept = taken.and_then(|()| history.add(&link, describe(dir, copy, about, path)?));
     kept.and(links::remove(dir, &link))
 }

@@ -74,6 +74,7 @@ Labels:
   swarm.backup.path        Only folder of the volume that is saved, without a pause
   swarm.volume.history     How far the volume can go back, such as 24h; this is not a backup
   swarm.volume.standby     Interval of the standby copies on another node, such as 10s
+  swarm.volume.log         Folder that stays outside the pool for faster commits, such as pg_wal
   swarm.volume.max-pause   Longest time for which tasks are frozen [default: 2s, or 20s for most plain backups]
   swarm.volume.rate-limit  Maximum rate of copies in bytes per second, such as 50m
   swarm.volume.scope       single or per-node, in a compose file or a mount; here, use --scope

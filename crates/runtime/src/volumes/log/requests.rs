@@ -1,0 +1,169 @@
+//! When a log is split, joined and mounted.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use swarm_disk::Space;
+use tracing::{info, warn};
+
+use super::{Log, open_beneath, path_of, plain_folders};
+use crate::volumes::{Volume, links, size, store};
+use crate::{Error, Runtime, Status};
+
+/// File in a volume's folder, from a start without the log's directory until a task is healthy. A program
+/// that repeats an interrupted initialization may have to remove that directory.
+const INITIALIZING: &str = "initializing";
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Runtime {
+    /// Splits or joins a pooled volume before a start, so that the directory `wanted` is its log outside the
+    /// pool; empty means none. Leaves the volume as it is while a container runs on it, or if a disk is full.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BadVolume`] if the parts of a split volume don't match, and the disk's errors.
+    pub fn arrange_log<'a>(
+        &'a self,
+        name: &'a str,
+        wanted: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let folder = self.options.volume_dir.join(name);
+            let list = move |_: &Path| plain_folders(&folder).map_err(Error::io("find a log"));
+            if wanted.is_empty() && self.on_disk("find a log", list).await?.is_empty() {
+                return Ok(());
+            }
+            // Each start takes this lock after it has become pending.
+            let held = self.hold_volumes([name.to_owned()].into()).await?;
+            let Some(volume) = self.volume(name).await? else { return Ok(()) };
+            if !volume.is_pooled {
+                return Ok(());
+            }
+            for container in self.users(name).await? {
+                let is_pending = self.has_pending_start(&container);
+                let status = match self.status(&container).await {
+                    Err(Error::NotFound { .. }) => continue,
+                    status => status?,
+                };
+                if is_pending || matches!(status, Status::Running { .. } | Status::Paused { .. }) {
+                    info!(
+                        volume = name,
+                        container, "the log stays as it is while a container runs"
+                    );
+                    return Ok(());
+                }
+            }
+            let wanted = wanted.to_owned();
+            let reserve = self.options.disk_reserve;
+            let work = move |dir: &Path| {
+                let log = Log::lock(dir, &volume)?;
+                if let Err(error) = log.arrange(Path::new(&wanted), reserve) {
+                    warn!(volume = volume.name, %error, "cannot move the log; retrying at the next start");
+                }
+                log.mount()
+            };
+            self.change(&held, "move a log", work).await
+        })
+    }
+
+    /// Records that a task is healthy on the volume, so that the next start may split it.
+    ///
+    /// # Errors
+    ///
+    /// The disk's errors.
+    pub fn note_initialized(&self, name: &str) -> BoxFuture<'_, Result<(), Error>> {
+        let mark = self.options.volume_dir.join(name).join(INITIALIZING);
+        let work = move |_: &Path| links::remove_file(&mark).map_err(Error::io("mark a volume"));
+        Box::pin(self.on_disk("mark a volume", work))
+    }
+
+    /// Makes sure that the volume's `mountpoint` shows its log. Call it before you read the files there.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::arrange_log`].
+    pub fn mount_log(&self, volume: &Volume) -> BoxFuture<'_, Result<(), Error>> {
+        let volume = volume.clone();
+        Box::pin(async move {
+            if !volume.is_pooled {
+                return Ok(());
+            }
+            let held = self.hold_volumes([volume.name.clone()].into()).await?;
+            self.change(&held, "mount a log", move |dir| Log::lock(dir, &volume)?.mount()).await
+        })
+    }
+
+    /// Copies the changes of a volume's log into the pool, which shortens the next snapshot. Returns `false` if
+    /// it has no log outside the pool. Otherwise its snapshots need a freeze.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::arrange_log`].
+    pub fn precopy_log(&self, volume: &Volume) -> BoxFuture<'_, Result<bool, Error>> {
+        let volume = volume.clone();
+        Box::pin(self.on_disk("copy a log", move |dir| {
+            if volume.is_pooled { Log::lock(dir, &volume)?.update_copy() } else { Ok(false) }
+        }))
+    }
+
+    /// Mounts all logs after the pool has appeared, for those who read volumes without starting a container.
+    pub(in crate::volumes) async fn mount_logs(&self) {
+        let locks = self.volumes.clone();
+        let work = move |dir: &Path| {
+            for name in store::names(dir).map_err(Error::io("list volumes"))? {
+                if plain_folders(&dir.join(&name)).is_ok_and(|all| all.is_empty()) {
+                    continue;
+                }
+                let _held = locks.try_lock(&name);
+                let Ok(Some(volume)) = store::read(dir, &name) else { continue };
+                if let Err(error) = Log::lock(dir, &volume).and_then(|log| log.mount()) {
+                    warn!(volume = name, %error, "cannot mount a log");
+                }
+            }
+            Ok(())
+        };
+        if let Err(error) = self.on_disk("mount logs", work).await {
+            warn!(%error, "cannot mount logs");
+        }
+    }
+}
+
+impl Log {
+    /// `reserve` bytes of the host's disk stay free. The caller settles the result.
+    pub(super) fn arrange(&self, wanted: &Path, reserve: u64) -> io::Result<()> {
+        if let Some(record) = self.settle()? {
+            if record.path == wanted {
+                return Ok(());
+            }
+            self.join(&record, &mut || Ok(()))?;
+            self.settle()?;
+            info!(volume = self.name, "moved the log back into the pool");
+        }
+        if wanted.as_os_str().is_empty() {
+            return Ok(());
+        }
+        let mark = self.folder.join(INITIALIZING);
+        let has_files = match open_beneath(File::open(&self.files)?, wanted) {
+            Err(absent) if absent.kind() == ErrorKind::NotFound => false,
+            opened => fs::read_dir(path_of(&opened?))?.next().is_some(),
+        };
+        if !has_files {
+            warn!(volume = self.name, path = %wanted.display(), "the log has no files yet");
+            return File::create(mark)?.sync_all();
+        }
+        if mark.exists() {
+            return Ok(());
+        }
+        let size = size::measure(&self.files.join(wanted), Instant::now() + MEASURE_TIMEOUT);
+        let needed = size.ok_or(ErrorKind::TimedOut)?.disk.saturating_add(reserve);
+        if Space::of(&self.folder)?.is_some_and(|space| space.free < needed) {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        self.split(wanted, &mut || Ok(()))?;
+        info!(volume = self.name, path = %wanted.display(), "moved the log out of the pool");
+        Ok(())
+    }
+}

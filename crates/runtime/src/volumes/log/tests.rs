@@ -1,0 +1,183 @@
+use std::process::Command;
+
+use super::*;
+use crate::volumes::{NewVolume, pooled};
+
+const WAL: &str = "db/wal";
+
+/// A pool with the volume `pg`, whose log has the file `1`.
+struct Rig {
+    pool: swarm_pool::Pool,
+    volume: Volume,
+    dir: tempfile::TempDir,
+}
+
+impl Rig {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let pool = swarm_pool::Pool::new(dir.path(), None, 0).with_free_space(Some(0));
+        pool.create().unwrap();
+        store::create(dir.path(), &NewVolume { name: "pg".into(), ..NewVolume::default() })
+            .unwrap();
+        pooled::replace_empty(dir.path(), &dir.path().join("pg"), None).unwrap();
+        let volume = store::read(dir.path(), "pg").unwrap().unwrap();
+        let rig = Self { pool, volume, dir };
+        rig.sh("mkdir -p db/wal/status; echo a >db/wal/1; chown -R 70:70 db");
+        rig
+    }
+
+    fn log(&self) -> Log {
+        Log::lock(self.dir.path(), &self.volume).unwrap()
+    }
+
+    fn start(&self, wanted: &str) {
+        self.log().arrange(Path::new(wanted), 0).unwrap();
+        self.log().mount().unwrap();
+    }
+
+    fn is_split(&self) -> bool {
+        !plain_folders(&self.dir.path().join("pg")).unwrap().is_empty()
+    }
+
+    #[track_caller]
+    fn sh(&self, script: &str) -> String {
+        sh(&self.volume.mountpoint, script)
+    }
+
+    fn snapshot(&self, name: &str) -> PathBuf {
+        let path = self.pool.root().join(name).join("data");
+        self.log().snapshot(&path).unwrap();
+        path
+    }
+}
+
+impl Drop for Rig {
+    fn drop(&mut self) {
+        let _ = self.pool.close();
+    }
+}
+
+#[track_caller]
+fn sh(dir: &Path, script: &str) -> String {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn content(dir: &Path) -> String {
+    sh(dir, "find . -printf '%p %y %U %m %l\\n' | sort; find . -type f | sort | xargs cat")
+}
+
+/// Fails after that many steps.
+fn cut_after(mut steps: usize) -> impl FnMut() -> io::Result<()> {
+    move || {
+        steps = steps.checked_sub(1).ok_or(ErrorKind::Interrupted)?;
+        Ok(())
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn split_and_join_keep_all_files_wherever_they_are_cut_off() {
+    let rig = Rig::new();
+    for steps in 0.. {
+        rig.sh("echo whole >>db/wal/1");
+        let before = content(&rig.volume.mountpoint);
+        let split = rig.log().split(Path::new(WAL), &mut cut_after(steps));
+        assert_eq!(content(&rig.snapshot(&format!("split-{steps}"))), before, "{steps}");
+        rig.log().mount().unwrap();
+        assert_eq!(content(&rig.volume.mountpoint), before, "{steps}");
+
+        rig.start(WAL);
+        rig.sh("echo split >>db/wal/1");
+        let before = content(&rig.volume.mountpoint);
+        let record = rig.log().settle().unwrap().unwrap();
+        let joined = rig.log().join(&record, &mut cut_after(steps));
+        rig.log().mount().unwrap();
+        assert_eq!(content(&rig.volume.mountpoint), before, "{steps}");
+
+        rig.start("");
+        assert_eq!(content(&rig.volume.mountpoint), before, "{steps}");
+        assert!(!rig.is_split());
+        if split.is_ok() && joined.is_ok() {
+            break;
+        }
+        assert!(steps < 20, "{split:?} {joined:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn each_snapshot_is_a_whole_read_only_volume() {
+    let rig = Rig::new();
+    rig.start(WAL);
+    let edits = [
+        "echo b >db/wal/1",
+        "mv db/wal/1 db/wal/2; touch db/wal/status/1.done",
+        "ln -s /etc db/wal/link; chmod 640 db/wal/2",
+        "rm -r db/wal/status db/wal/link; mkdir db/wal/link; echo c >db/wal/status",
+    ];
+    for (index, edit) in edits.into_iter().enumerate() {
+        rig.sh(edit);
+
+        let snapshot = rig.snapshot(&index.to_string());
+
+        assert_eq!(content(&snapshot), content(&rig.volume.mountpoint), "{edit}");
+        assert!(fs::write(snapshot.join("file"), "").is_err());
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn missing_mount_leaves_no_log_and_is_made_again() {
+    let rig = Rig::new();
+    rig.start(WAL);
+
+    rig.sh("echo b >>db/wal/1; umount db/wal; test ! -e db/wal/1");
+    assert!(fs::write(rig.volume.mountpoint.join("db/wal/1"), "").is_err());
+    rig.log().mount().unwrap();
+
+    assert_eq!(rig.sh("cat db/wal/1"), "a\nb\n");
+    store::remove(rig.dir.path(), "pg").unwrap();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn damaged_part_fails_the_start_until_it_is_back() {
+    let rig = Rig::new();
+    rig.start(WAL);
+    let plain = plain_folders(&rig.dir.path().join("pg")).unwrap().remove(0);
+    for (harm, repair) in [
+        ("mv ../log.json ../kept", "mv ../kept ../log.json"),
+        ("cp ../log.json ../kept; echo { >../log.json", "mv ../kept ../log.json"),
+        ("mv $P $F/kept", "mv $F/kept $P"),
+        ("mv $P $F/kept; cp -a $F/kept $P", "rm -r $P; mv $F/kept $P"),
+        ("mount -t tmpfs none db/wal", "umount db/wal"),
+        ("mv db old; mkdir -p db/wal", "rm -r db; mv old db"),
+        ("mv db old; ln -s old db", "rm db; mv old db"),
+    ] {
+        let run = |script| rig.sh(&format!("P={}; F=${{P%/*}}; {script}", plain.display()));
+
+        run(harm);
+        assert!(rig.log().mount().is_err(), "{harm}");
+        run(repair);
+        rig.log().mount().unwrap();
+
+        assert_eq!(rig.sh("cat db/wal/1"), "a\n", "{harm}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn link_and_unfinished_initialization_are_not_split() {
+    let rig = Rig::new();
+    rig.sh("ln -s db link");
+
+    assert!(rig.log().arrange(Path::new("link/wal"), 0).is_err());
+    assert!(rig.log().arrange(Path::new(WAL), u64::MAX).is_err());
+    rig.start("new");
+    rig.sh("test ! -e new; mkdir new; touch new/1");
+    rig.start("new");
+
+    assert!(!rig.is_split());
+}
