@@ -45,6 +45,7 @@ pub fn export_volume<'a>(
             runtime.mount_log(&volume).await?;
             // This needs no space, so it also works on a full disk.
             archive::export(&volume.mountpoint, output).await?;
+            runtime.check_log_mount(&volume).await?;
             return mounters.check_no_start().await;
         }
         let id: OperationId = IdSource::system().draw();

@@ -111,6 +111,16 @@ impl Log {
         mounted.map_err(|cause| self.fault(&cause))
     }
 
+    /// Fails if the volume is split, and its path doesn't show the log.
+    fn check_mount(&self) -> io::Result<()> {
+        let Some(record) = self.settle()? else { return Ok(()) };
+        let plain = self.plain(&record);
+        if identity_of(&self.shown(&record)?.metadata()?) != identity_of(&plain.metadata()?) {
+            return Err(io::Error::other("it was unmounted during the copy; try again"));
+        }
+        Ok(())
+    }
+
     /// Brings the copy up to date. Returns `false` if the volume is not split.
     pub(super) fn update_copy(&self) -> Result<bool, Error> {
         let updated = self.settle().and_then(|record| match record {
@@ -134,6 +144,7 @@ impl Log {
                 return Err(io::Error::other("a container wrote to the volume's log meanwhile"));
             }
             let place = Place::open(path, &record)?;
+            place.remove_spare()?;
             place.raise_copy(&mut || Ok(()))?;
             place.remove_spare()
         };
@@ -222,10 +233,15 @@ impl Log {
         Ok(Some(record))
     }
 
+    /// The directory that a container would see at the log's path.
+    fn shown(&self, record: &Record) -> io::Result<File> {
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        open_folder(File::open(&self.files)?, &record.path, resolve)
+    }
+
     fn attach(&self, record: &Record) -> io::Result<()> {
         let plain = self.plain(record);
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        let shown = open_folder(File::open(&self.files)?, &record.path, resolve)?;
+        let shown = self.shown(record)?;
         let identity = identity_of(&shown.metadata()?);
         if identity == identity_of(&plain.metadata()?) {
             return Ok(());
@@ -339,6 +355,15 @@ impl Place {
     }
 }
 
+/// Whether the volume may have a log outside the pool. This takes no lock, so other volumes never wait for one.
+pub(crate) fn may_be_split(dir: &Path, volume: &Volume) -> bool {
+    if !volume.is_pooled {
+        return false;
+    }
+    let has_record = volume.mountpoint.with_file_name(RECORD).try_exists().unwrap_or(true);
+    has_record || !plain_folders(&dir.join(&volume.name)).is_ok_and(|all| all.is_empty())
+}
+
 /// The directory that the volume's record names, for reports; `None` without a readable record.
 pub(super) fn split_path(volume: &Volume) -> Option<String> {
     if !volume.is_pooled {
@@ -412,6 +437,8 @@ fn private_folder(path: &Path) -> io::Result<()> {
 fn remove_folder(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Err(absent) if absent.kind() == ErrorKind::NotFound => Ok(()),
+        // A container can put a link or a file at the spare's path.
+        Ok(found) if !found.is_dir() => fs::remove_file(path),
         _ => clear::remove(path),
     }
 }

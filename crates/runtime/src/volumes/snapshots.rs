@@ -13,7 +13,7 @@ use swarm_pool::subvolume;
 use swarm_types::object::pool::PoolReport;
 use swarm_types::{CopyId, IdSource, NodeId};
 
-use super::log::Log;
+use super::log::{Log, may_be_split};
 use super::{NewVolume, StagingDir, Volume, links, pooled, store};
 use crate::{Error, Runtime};
 
@@ -70,7 +70,9 @@ pub(super) fn is_unchanged(dir: &Path, name: &str, id: CopyId) -> Result<bool, E
     };
     let Some(volume) = store::read(dir, name)? else { return Ok(false) };
     // A write to a log outside the pool counts only once its copy has it.
-    Log::lock(dir, &volume)?.update_copy()?;
+    if may_be_split(dir, &volume) {
+        Log::lock(dir, &volume)?.update_copy()?;
+    }
     Ok(subvolume::is_unchanged(&volume.mountpoint, &snapshot.path)?)
 }
 

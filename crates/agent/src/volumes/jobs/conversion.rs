@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use swarm_runtime::{NewVolume, StagingDir};
+use swarm_runtime::{NewVolume, Runtime, StagingDir};
 use swarm_transfer::{Baseline, Folder, Mirror, Usage, Writers};
 use swarm_types::object::volume_operation::PhaseResult;
 use swarm_types::{OperationId, Volume};
@@ -29,7 +29,7 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
             continue;
         }
         let name = copy_name(volume).to_owned();
-        let copy = NewVolume { name, labels: source.labels, ..NewVolume::default() };
+        let copy = NewVolume { name, labels: source.labels.clone(), ..NewVolume::default() };
         let folder = if source.is_pooled {
             staging.stage(copy).await?
         } else {
@@ -45,19 +45,23 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
             job.runtime().reserve_in_pool(needed.bytes).await?;
         }
         let mirror = Mirror::new(
-            source.mountpoint,
+            source.mountpoint.clone(),
             Box::new(Folder(folder.clone())),
             // The folder itself counts as one file.
             if present.files > 1 { Baseline::Unknown } else { Baseline::Empty },
             volume.policy().rate_limit,
             job.copied.clone(),
         );
-        copiers.push(Box::new(Conversion { mirror, folder, staging, volume, operation }));
+        let runtime = job.runtime();
+        let conversion = Conversion { runtime, source, mirror, folder, staging, volume, operation };
+        copiers.push(Box::new(conversion));
     }
     run_phases(job, copiers).await
 }
 
 struct Conversion<'j> {
+    runtime: &'j Runtime,
+    source: swarm_runtime::Volume,
     mirror: Mirror,
     /// The files of the new copy.
     folder: PathBuf,
@@ -75,7 +79,12 @@ impl Copier for Conversion<'_> {
     }
 
     fn finish(&mut self) -> Copied<'_> {
-        Box::pin(async move { Ok(self.mirror.finish(&Writers::default()).await?) })
+        Box::pin(async move {
+            // Without the mount, the new copy would lack a log that is outside the pool.
+            self.runtime.mount_log(&self.source).await?;
+            self.mirror.finish(&Writers::default()).await?;
+            Ok(self.runtime.check_log_mount(&self.source).await?)
+        })
     }
 
     fn publish(&mut self) -> Copied<'_> {

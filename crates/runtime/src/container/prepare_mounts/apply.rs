@@ -12,7 +12,7 @@ use swarm_types::spec::mount::anonymous_prefix;
 use super::{Missing, Plan, Use, bad, own_volumes, target, unmounted};
 use crate::container::{ContainerConfig, RecordExtension, StoredVolume, control, list};
 use crate::volumes::fill::{self, Filling};
-use crate::volumes::log::Log;
+use crate::volumes::log::{Log, may_be_split};
 use crate::volumes::{Held, NewVolume, options, store, subpath};
 use crate::{Error, Runtime};
 
@@ -260,7 +260,7 @@ fn mount(dir: &Path, name: &str) -> Result<(), Error> {
         None if volume.is_pooled && !volume.mountpoint.is_dir() => {
             Err(bad("its pool is unavailable: `swarm doctor` says why".to_owned()))
         }
-        None if volume.is_pooled => Log::lock(dir, &volume)?.mount(),
+        None if may_be_split(dir, &volume) => Log::lock(dir, &volume)?.mount(),
         None => Ok(()),
         Some(mount_spec) => {
             let mounted = options::mount(&mount_spec, &volume.mountpoint);

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use swarm_disk::Space;
 use tracing::{info, warn};
 
-use super::{Log, open_beneath, path_of, plain_folders};
+use super::{Log, may_be_split, open_beneath, path_of, plain_folders};
 use crate::volumes::{Volume, links, size, store};
 use crate::{Error, Runtime, Status};
 
@@ -88,12 +88,29 @@ impl Runtime {
     pub fn mount_log(&self, volume: &Volume) -> BoxFuture<'_, Result<(), Error>> {
         let volume = volume.clone();
         Box::pin(async move {
-            if !volume.is_pooled {
+            let found = volume.clone();
+            if !self.on_disk("find a log", move |dir| Ok(may_be_split(dir, &found))).await? {
                 return Ok(());
             }
             let held = self.hold_volumes([volume.name.clone()].into()).await?;
             self.change(&held, "mount a log", move |dir| Log::lock(dir, &volume)?.mount()).await
         })
+    }
+
+    /// Checks that the mount of [`Self::mount_log`] is still there. Call it after you have read the files.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BadVolume`] if it is gone, and as [`Self::arrange_log`].
+    pub fn check_log_mount(&self, volume: &Volume) -> BoxFuture<'_, Result<(), Error>> {
+        let volume = volume.clone();
+        Box::pin(self.on_disk("check a log", move |dir| {
+            if !may_be_split(dir, &volume) {
+                return Ok(());
+            }
+            let log = Log::lock(dir, &volume)?;
+            log.check_mount().map_err(|cause| log.fault(&cause))
+        }))
     }
 
     /// Copies the changes of a volume's log into the pool, which shortens the next snapshot. Returns `false` if
@@ -105,7 +122,10 @@ impl Runtime {
     pub fn precopy_log(&self, volume: &Volume) -> BoxFuture<'_, Result<bool, Error>> {
         let volume = volume.clone();
         Box::pin(self.on_disk("copy a log", move |dir| {
-            if volume.is_pooled { Log::lock(dir, &volume)?.update_copy() } else { Ok(false) }
+            if !may_be_split(dir, &volume) {
+                return Ok(false);
+            }
+            Log::lock(dir, &volume)?.update_copy()
         }))
     }
 
@@ -117,7 +137,8 @@ impl Runtime {
                 if plain_folders(&dir.join(&name)).is_ok_and(|all| all.is_empty()) {
                     continue;
                 }
-                let _held = locks.try_lock(&name);
+                // The holder may be removing the volume. A start or a copy mounts the log itself.
+                let Some(_held) = locks.try_lock(&name) else { continue };
                 let Ok(Some(volume)) = store::read(dir, &name) else { continue };
                 if let Err(error) = Log::lock(dir, &volume).and_then(|log| log.mount()) {
                     warn!(volume = name, %error, "cannot mount a log");

@@ -135,7 +135,9 @@ fn missing_mount_leaves_no_log_and_is_made_again() {
 
     rig.sh("echo b >>db/wal/1; umount db/wal; test ! -e db/wal/1");
     assert!(fs::write(rig.volume.mountpoint.join("db/wal/1"), "").is_err());
+    assert!(rig.log().check_mount().is_err());
     rig.log().mount().unwrap();
+    rig.log().check_mount().unwrap();
 
     assert_eq!(rig.sh("cat db/wal/1"), "a\nb\n");
     store::remove(rig.dir.path(), "pg").unwrap();
@@ -159,6 +161,7 @@ fn damaged_part_fails_the_start_until_it_is_back() {
         let run = |script| rig.sh(&format!("P={}; F=${{P%/*}}; {script}", plain.display()));
 
         run(harm);
+        assert!(may_be_split(rig.dir.path(), &rig.volume), "{harm}");
         assert!(rig.log().mount().is_err(), "{harm}");
         run(repair);
         rig.log().mount().unwrap();
