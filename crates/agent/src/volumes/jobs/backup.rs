@@ -44,7 +44,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let Taken { mut snapshot, span, mut result } = barrier::take(job, &whole, &staging).await?;
     let mut folders = Vec::new();
     for source in sources {
-        // A dump needs no freeze.
+        // A dump needs no freeze, unless its volume has a log outside the pool.
         folders.push(match snapshot.folder(&source.name) {
             Some(folder) => folder.to_owned(),
             None if source.is_pooled => {

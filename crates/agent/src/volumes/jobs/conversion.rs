@@ -82,6 +82,7 @@ impl Copier for Conversion<'_> {
         Box::pin(async move {
             // Without the mount, the new copy would lack a log that is outside the pool.
             self.runtime.mount_log(&self.source).await?;
+            self.runtime.touch_log(&self.source).await?;
             self.mirror.finish(&Writers::default()).await?;
             Ok(self.runtime.check_log_mount(&self.source).await?)
         })

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{Mode, OFlags, openat};
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat, openat2};
 
 use super::{open_beneath, path_of};
 use crate::volumes::clear;
@@ -83,6 +83,21 @@ pub(super) fn states(top: &Path) -> io::Result<BTreeMap<PathBuf, State>> {
         check_size(all.len(), &path)?;
     }
     Ok(all)
+}
+
+/// Gives each file below `top` a new ctime, and changes nothing else.
+pub(super) fn touch(top: &Path) -> io::Result<()> {
+    let folder = File::open(top)?;
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+    for path in states(top)?.into_keys() {
+        let handle = File::from(openat2(&folder, path.as_path(), flags, Mode::empty(), resolve)?);
+        let found = handle.metadata()?;
+        if found.is_file() {
+            fs::set_permissions(path_of(&handle), found.permissions())?;
+        }
+    }
+    Ok(())
 }
 
 struct Pass {

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use swarm_disk::Space;
 use tracing::{info, warn};
 
-use super::{Log, may_be_split, open_beneath, path_of, plain_folders};
+use super::{Log, may_be_split, mirror, open_beneath, path_of, plain_folders};
 use crate::volumes::{Volume, links, size, store};
 use crate::{Error, Runtime, Status};
 
@@ -95,6 +95,23 @@ impl Runtime {
             let held = self.hold_volumes([volume.name.clone()].into()).await?;
             self.change(&held, "mount a log", move |dir| Log::lock(dir, &volume)?.mount()).await
         })
+    }
+
+    /// Makes all files of a log outside the pool count as changed. A copy that goes by ctimes watches only the
+    /// pool for writes through mappings, so it calls this before its last pass.
+    ///
+    /// # Errors
+    ///
+    /// The disk's errors.
+    pub fn touch_log(&self, volume: &Volume) -> BoxFuture<'_, Result<(), Error>> {
+        const ACTION: &str = "mark a log as changed";
+        let name = volume.name.clone();
+        Box::pin(self.on_disk(ACTION, move |dir| {
+            for plain in plain_folders(&dir.join(name)).map_err(Error::io(ACTION))? {
+                mirror::touch(&plain).map_err(Error::io(ACTION))?;
+            }
+            Ok(())
+        }))
     }
 
     /// Checks that the mount of [`Self::mount_log`] is still there. Call it after you have read the files.

@@ -184,3 +184,16 @@ fn link_and_unfinished_initialization_are_not_split() {
 
     assert!(!rig.is_split());
 }
+
+#[test]
+fn touch_changes_the_state_of_files_and_follows_no_link() {
+    let dir = tempfile::tempdir().unwrap();
+    sh(dir.path(), "mkdir log; touch outside log/1; ln -s ../outside log/link; sleep 0.05");
+    let before = mirror::states(dir.path()).unwrap();
+
+    mirror::touch(&dir.path().join("log")).unwrap();
+
+    let mut changed = mirror::states(dir.path()).unwrap();
+    changed.retain(|path, state| before[path] != *state);
+    assert_eq!(Vec::from_iter(changed.into_keys()), [PathBuf::from("./log/1")]);
+}
