@@ -109,7 +109,7 @@ fn misplaced_log(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
         None => (format!("the log of volume {name} is still outside the pool"), restart.to_owned()),
     };
     let key = format!("{}/log", key(volume));
-    let problem = of_volume(volume, key, ProblemKind::Disk, &text, &advice);
+    let problem = of_volume(volume, key, ProblemKind::Conversion, &text, &advice);
     Some(Problem { severity: Severity::Warning, ..problem })
 }
 
