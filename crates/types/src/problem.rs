@@ -212,7 +212,7 @@ kinds! {
     History "history" Volume,
     /// A standby copy has failed or is overdue, or an automatic failover could not use it.
     Standby "standby" Volume,
-    /// A volume could not leave its node's pool, or its log has yet to move.
+    /// A volume could not leave its node's pool, or its log is not where it should be.
     Conversion "conversion" Volume,
     /// A volume has failed over by itself, and its last writes are only in the old copy.
     Failover "failover" Volume,

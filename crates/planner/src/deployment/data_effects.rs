@@ -12,7 +12,7 @@ use crate::facts::mounts::{concurrency, users_of};
 use crate::facts::sidecars::chain;
 use crate::orchestrate::surplus_members;
 use crate::volumes::members::{has_data, planned_volumes};
-use crate::volumes::pool::pending_conversions;
+use crate::volumes::pool::{log_awaits_stop, pending_conversions};
 use crate::volumes::protection::Protection;
 use crate::volumes::writers::{Data, written, written_in};
 
@@ -138,10 +138,14 @@ pub(crate) fn of_conversions(view: &Snapshot, after: &Snapshot) -> Vec<DataEffec
     conversions(after).difference(&conversions(view)).cloned().collect()
 }
 
-/// The running services that will be stopped while their volumes move into or out of the storage pool.
+/// The running services that will be stopped while their volumes or logs move into or out of the pool.
 fn conversions(view: &Snapshot) -> BTreeSet<DataEffect> {
     let mut effects = BTreeSet::new();
-    for volume in pending_conversions(view).into_values() {
+    let mut volumes = pending_conversions(view);
+    for volume in view.volumes().filter(|volume| log_awaits_stop(view, volume)) {
+        volumes.insert(volume.id, volume);
+    }
+    for volume in volumes.into_values() {
         let tasks = view.tasks_mounting(volume.name()).filter(|it| runs(it));
         effects.extend(tasks.map(|task| DataEffect {
             kind: DataEffectKind::Interrupted,

@@ -14,6 +14,7 @@ mod failovers;
 pub(crate) mod forecast;
 mod history;
 mod jobs;
+mod logs;
 mod members;
 mod memory;
 mod nodes;

@@ -17,9 +17,9 @@ use swarm_types::{ClockReading, Volume, VolumeId};
 
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
-use super::{expected, failovers, members, nodes, pools};
+use super::{expected, failovers, logs, members, nodes, pools};
 use crate::volumes::operations::last_failure;
-use crate::volumes::pool::{is_pooled, pending_conversions, reported};
+use crate::volumes::pool::{is_pooled, pending_conversions};
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
 use crate::{VolumeState, VolumeStatus, missing_repository};
 
@@ -43,6 +43,7 @@ pub(super) fn problems(
     statuses: &[VolumeStatus],
 ) -> Vec<Problem> {
     let mut all = stale_copies(view, statuses);
+    all.extend(logs::damaged_old_copies(view));
     let pending = pending_conversions(view).into_values();
     all.extend(pending.filter_map(|it| failed_departure(view, observed, it)));
     for status in statuses {
@@ -84,33 +85,9 @@ fn problems_of(view: &Snapshot, observed: &Observations, status: &VolumeStatus) 
         all.extend(no_conversion(view, status));
     }
     all.extend(long_pause(view, status));
-    all.extend(misplaced_log(view, status));
+    all.extend(logs::problem(view, status, now));
     all.extend(failovers::problems(view, status, now));
     all
-}
-
-/// The warning that the log of a pooled volume is not where its label wants it.
-fn misplaced_log(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
-    let volume = &*status.volume;
-    let copy = reported(view, volume)?;
-    if status.services.is_empty() || !copy.is_pooled || copy.log == volume.policy().log {
-        return None;
-    }
-    let name = volume.name();
-    let restart = "run `swarm service update --force SERVICE`, which stops it for a short time";
-    let (text, advice) = match &volume.policy().log {
-        Some(path) => (
-            format!("the log {path} of volume {name} is still in the pool"),
-            format!(
-                "{restart}; if this warning stays, check that {path} is a folder with files, relative to \
-                 the top of the volume and without links, and that the node's disk has room for it"
-            ),
-        ),
-        None => (format!("the log of volume {name} is still outside the pool"), restart.to_owned()),
-    };
-    let key = format!("{}/log", key(volume));
-    let problem = of_volume(volume, key, ProblemKind::Conversion, &text, &advice);
-    Some(Problem { severity: Severity::Warning, ..problem })
 }
 
 /// All that is wrong with the volume's backups.

@@ -64,7 +64,7 @@ pub fn update_labels(
     }
     warnings.extend(group_warnings(view, volume, policy));
     if volume.policy().log != policy.log {
-        warnings.push(log_change(name));
+        warnings.push(log_change(volume));
     }
 
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };

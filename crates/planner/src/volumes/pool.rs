@@ -8,7 +8,7 @@ use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::{Volume, VolumeId};
 
-use super::group::VolumeGroup;
+use super::group::{VolumeGroup, tasks_of};
 
 /// Where a node keeps the files of a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,23 +127,42 @@ pub fn departures(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     Notices::from_iter(notices).lines()
 }
 
+/// True if the log is not where the label wants it, and a task on the volume is from before that label.
+pub(crate) fn log_awaits_stop(view: &Snapshot, volume: &Volume) -> bool {
+    let wanted = &volume.policy().log;
+    if !reported(view, volume).is_some_and(|copy| copy.is_pooled && copy.log != *wanted) {
+        return false;
+    }
+    let tasks = tasks_of(view, std::iter::once(volume));
+    let mounts = tasks.iter().filter(|task| task.wanted()).flat_map(|task| &task.volumes);
+    let mut copies = mounts.filter_map(|mount| mount.copy.as_ref());
+    copies.any(|copy| copy.volume == volume.id && copy.log != *wanted)
+}
+
 /// Announces each volume whose log label differs in `after`.
 pub(crate) fn log_changes(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let mut lines = Vec::new();
     for volume in after.volumes() {
         let old = before.volume_by_name(volume.name());
-        if old.is_some_and(|old| old.policy().log != volume.policy().log) {
-            lines.push(log_change(volume.name()));
+        if old.and_then(|old| old.policy().log.as_ref()) != volume.policy().log.as_ref() {
+            lines.push(log_change(volume));
         }
     }
     lines
 }
 
-pub(super) fn log_change(volume: &str) -> String {
-    format!(
-        "the log of volume {volume} moves when its task is next replaced: `swarm service update --force \
-         SERVICE` does that with one short stop"
-    )
+/// Announces a change of the volume's log label.
+pub(super) fn log_change(volume: &Volume) -> String {
+    let name = volume.name();
+    if volume.copy.has_data() {
+        format!(
+            "the log of volume {name} moves: Swarm stops its running services once for a short time"
+        )
+    } else {
+        format!(
+            "the log of volume {name} leaves the pool at the next start after its task has been healthy"
+        )
+    }
 }
 
 /// Announces the conversion of a volume whose group now needs the pool; `None` if it has no plain data.

@@ -63,6 +63,9 @@ mirror!(ReportedVolume {
     has_container_writer: same,
     is_empty: same,
     log: same,
+    log_damage: same,
+    missing_log: same,
+    busy_log: same,
     is_pooled: same
 } as { announced_pause_ns = announced_pause: span });
 mirror!(VolumeMount { name: same, target: same });

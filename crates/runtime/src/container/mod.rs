@@ -35,6 +35,7 @@ mod denied_mounts;
 mod empty_folders;
 mod files;
 mod hidden_files;
+mod idle;
 mod list;
 mod mount_points;
 mod mount_targets;

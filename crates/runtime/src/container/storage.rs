@@ -115,11 +115,29 @@ impl Storage {
         Some(Self { inode: Inode::of(&metadata), parents: parents.collect(), mount })
     }
 
+    /// All files of a folder, whoever mounts it.
+    pub(super) fn of_folder(source: PathBuf) -> Option<Self> {
+        Self::find(WritableMount {
+            name: source.display().to_string(),
+            source,
+            subpath: String::new(),
+            target: String::new(),
+            is_data: false,
+            is_shared: false,
+        })
+    }
+
+    /// Whether they are the same files, or one contains the other.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let is_nested = self.parents.contains(&other.inode) || other.parents.contains(&self.inode);
+        self.inode == other.inode || is_nested
+    }
+
     /// Whether both are the same files. A folder and a part of it count only if both images keep their data
     /// there, so that `.:/app` doesn't tie an application to the database in `./pg`.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let is_nested = self.parents.contains(&other.inode) || other.parents.contains(&self.inode);
-        self.inode == other.inode || is_nested && self.mount.is_data && other.mount.is_data
+        self.inode == other.inode
+            || self.overlaps(other) && self.mount.is_data && other.mount.is_data
     }
 }
 
@@ -160,6 +178,25 @@ mod tests {
 
             assert_eq!(first.is_same(&second), expected, "{one} {other}");
             assert_eq!(second.is_same(&first), expected, "{other} {one}");
+        }
+    }
+
+    #[test]
+    fn folder_overlaps_with_any_bind_that_reaches_its_files() {
+        let dir = tempfile::tempdir().unwrap();
+        for folder in ["pool/pg/wal", "pool/other"] {
+            fs::create_dir_all(dir.path().join(folder)).unwrap();
+        }
+        symlink("pool/pg", dir.path().join("_data")).unwrap();
+        let volume = Storage::of_folder(dir.path().join("pool/pg")).unwrap();
+
+        for (bind, expected) in [
+            ("_data:/mnt", true),
+            ("_data/wal:/mnt", true),
+            ("pool:/mnt", true),
+            ("pool/other:/data", false),
+        ] {
+            assert_eq!(find(dir.path(), bind).unwrap().overlaps(&volume), expected, "{bind}");
         }
     }
 

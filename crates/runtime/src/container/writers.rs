@@ -196,7 +196,7 @@ impl Runtime {
     }
 
     /// Whether the container is starting, running, paused or stopping. True if its shim doesn't answer.
-    async fn may_write(&self, id: &str) -> bool {
+    pub(super) async fn may_write(&self, id: &str) -> bool {
         // In this order, because a start ends only after its process exists.
         if self.has_pending_start(id) {
             return true;
@@ -222,7 +222,10 @@ impl Runtime {
         self.find_storage(list::extension(&self.container(id).await?).writable).await
     }
 
-    async fn find_storage(&self, mounts: Vec<WritableMount>) -> Result<Vec<Storage>, Error> {
+    pub(super) async fn find_storage(
+        &self,
+        mounts: Vec<WritableMount>,
+    ) -> Result<Vec<Storage>, Error> {
         if mounts.is_empty() {
             return Ok(Vec::new());
         }
@@ -231,7 +234,7 @@ impl Runtime {
     }
 
     /// Locks the claims. Each step under this lock has a deadline.
-    async fn claims(&self) -> Result<OwnedMutexGuard<Claims>, Error> {
+    pub(super) async fn claims(&self) -> Result<OwnedMutexGuard<Claims>, Error> {
         let mut claims = Arc::clone(&self.claims).lock_owned().await;
         if claims.is_none() {
             let dir = self.claims_dir();

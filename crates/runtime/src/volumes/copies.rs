@@ -19,7 +19,7 @@ use swarm_types::volume_names::stale_name;
 use swarm_types::{CopyId, IdSource};
 
 use super::store::{self, MARK};
-use super::{NewVolume, Volume, images, pooled, snapshots};
+use super::{NewVolume, Volume, images, log, pooled, snapshots};
 use crate::{Error, Runtime, Status};
 
 /// In bytes. A longer label names no stack, and would only bloat the node's report.
@@ -249,7 +249,10 @@ fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
         is_empty: is_plain_copy && has_no_entry(),
         is_unmanaged: !volume.options.is_empty(),
         is_pooled: volume.is_pooled,
-        log: super::log::split_path(volume),
+        log: log::split_path(volume),
+        log_damage: log::report::damage(dir, volume),
+        missing_log: log::report::missing(dir, volume),
+        busy_log: log::report::suggested(dir, volume),
         has_container_writer: false,
         announced_pause: std::time::Duration::ZERO,
         stack: stack.cloned().unwrap_or_default(),

@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::history::Family;
 use super::staging::WORK;
-use super::{VolumeSize, size, store};
+use super::{VolumeSize, log, size, store};
 use crate::{Error, Runtime};
 
 const ACTION: &str = "find what holds the disk's space";
@@ -131,20 +131,37 @@ fn survey(dir: &Path, pool: &Pool, reserve: u64) -> Result<Survey, Error> {
     holders.push(unnamed(HolderKind::Volume, parents + staged));
     named += staged;
     let mut unmeasured = String::new();
-    for volume in store::list(dir)?.into_iter().filter(|it| !it.is_pooled && it.options.is_empty())
-    {
-        let size = size::measure(&volume.mountpoint, Instant::now() + WALK_TIMEOUT);
-        let Some(VolumeSize { disk: bytes, .. }) = size else {
-            unmeasured = volume.name;
-            continue;
+    for volume in store::list(dir)?.into_iter().filter(|it| it.options.is_empty()) {
+        // Of a pooled volume, only the log is outside the pool.
+        let folders = if volume.is_pooled {
+            log::plain_folders(&dir.join(&volume.name)).map_err(Error::io(ACTION))?
+        } else {
+            vec![volume.mountpoint.clone()]
         };
-        holders.push(SpaceHolder { volume: volume.name, ..unnamed(HolderKind::Volume, bytes) });
-        named += bytes;
+        for folder in folders {
+            let size = size::measure(&folder, Instant::now() + WALK_TIMEOUT);
+            let Some(VolumeSize { disk: bytes, .. }) = size else {
+                unmeasured.clone_from(&volume.name);
+                continue;
+            };
+            add_live_data(&mut holders, &volume.name, bytes);
+            named += bytes;
+        }
     }
     let rest = unnamed(HolderKind::Other, disk.used.saturating_sub(named));
     holders.push(SpaceHolder { volume: unmeasured, ..rest });
     let device = dir.metadata().map_err(Error::io(ACTION))?.dev();
     Ok(Survey { device: Some(device), holders, step: disk.used / REPORT_STEPS })
+}
+
+/// A pooled volume is a holder already, and its log adds to that.
+fn add_live_data(holders: &mut Vec<SpaceHolder>, volume: &str, bytes: u64) {
+    let kind = HolderKind::Volume;
+    let new = SpaceHolder { kind, volume: volume.to_owned(), snapshot: None, bytes };
+    match holders.iter_mut().find(|known| is_same(known, &new)) {
+        Some(known) => known.bytes += bytes,
+        None => holders.push(new),
+    }
 }
 
 /// Each subvolume has a device number of its own, so only the size tells btrfs disks apart.
@@ -180,6 +197,16 @@ mod tests {
 
         let copies = found.holders.iter().find(|it| it.kind == HolderKind::Volume);
         assert!(copies.is_some_and(|it| it.bytes >= 1 << 18), "{found:?}");
+    }
+
+    #[test]
+    fn log_adds_to_the_live_data_of_its_volume() {
+        let mut holders = survey(&[100]).holders;
+
+        add_live_data(&mut holders, "v0", 20);
+        add_live_data(&mut holders, "v1", 5);
+
+        assert_eq!(holders, survey(&[120, 5]).holders);
     }
 
     #[test]

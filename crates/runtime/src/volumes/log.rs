@@ -7,6 +7,8 @@
 //!   else and is immutable, so it is never a usable log. The mount of the plain directory hides both.
 //! - The **record** `log.json` lies beside the subvolume. No container, snapshot or other copy has it.
 //!
+//! The subvolume also has a [`stamp`], so it never passes for a whole volume if the other parts are lost.
+//!
 //! [`Log::snapshot`] moves the copy to `PATH` in the snapshot, so all that is made from one is a whole volume.
 //!
 //! One atomic exchange at `PATH` decides a split or a join. The record says `is_changing` around it, and
@@ -14,7 +16,9 @@
 //! nothing is deleted.
 
 mod mirror;
+pub(super) mod report;
 mod requests;
+mod stamp;
 #[cfg(test)]
 mod tests;
 
@@ -37,12 +41,14 @@ use rustix::mount::{
 use serde::{Deserialize, Serialize};
 use swarm_disk::{AtomicWrite, Durability, mountinfo};
 use swarm_pool::subvolume;
+use swarm_types::fault::CopyFault;
 
 use super::{Volume, clear, links, store};
 use crate::Error;
 
 const RECORD: &str = "log.json";
 const PLAIN_PREFIX: &str = "log.";
+const COPY_PREFIX: &str = ".swarm-log-";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 const LOCK_POLL: Duration = Duration::from_millis(2);
 const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
@@ -63,9 +69,14 @@ struct Record {
 
 impl Record {
     fn copy_name(&self) -> String {
-        format!(".swarm-log-{:016x}", self.token)
+        format!("{COPY_PREFIX}{:016x}", self.token)
     }
 }
+
+/// Says which part of a split volume doesn't match the others.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Damage(String);
 
 /// The log of one pooled volume, split or not. Only one value exists for a volume at a time.
 pub(crate) struct Log {
@@ -86,15 +97,19 @@ impl Drop for Log {
 
 impl Log {
     pub(crate) fn lock(dir: &Path, volume: &Volume) -> Result<Self, Error> {
+        Self::lock_within(dir, volume, LOCK_TIMEOUT)
+    }
+
+    fn lock_within(dir: &Path, volume: &Volume, limit: Duration) -> Result<Self, Error> {
         let folder = dir.join(&volume.name);
         let lock = File::open(&folder).map_err(Error::io("lock a volume"))?;
-        let deadline = Instant::now() + LOCK_TIMEOUT;
+        let deadline = Instant::now() + limit;
         loop {
             match lock.try_lock() {
                 Ok(()) => break,
                 Err(TryLockError::Error(cause)) => return Err(Error::io("lock a volume")(cause)),
                 Err(TryLockError::WouldBlock) if Instant::now() >= deadline => {
-                    return Err(Error::TimedOut { call: "lock a volume", waited: LOCK_TIMEOUT });
+                    return Err(Error::TimedOut { call: "lock a volume", waited: limit });
                 }
                 Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
             }
@@ -143,6 +158,7 @@ impl Log {
             if mirror::states(&plain)? != before {
                 return Err(io::Error::other("a container wrote to the volume's log meanwhile"));
             }
+            stamp::remove(path)?;
             let place = Place::open(path, &record)?;
             place.remove_spare()?;
             place.raise_copy(&mut || Ok(()))?;
@@ -159,6 +175,8 @@ impl Log {
         let place = Place::open(&self.files, &record)?;
         let source = open_beneath(&place.parent, &place.name)?;
         self.write(&record)?;
+        proceed()?;
+        stamp::set(&self.files)?;
         proceed()?;
         let plain = self.plain(&record);
         private_folder(&plain)?;
@@ -196,6 +214,9 @@ impl Log {
         let Some(mut record) = self.read()? else {
             return match plain_folders(&self.folder)?.first() {
                 Some(plain) => Err(damage(plain, "has lost its record in the pool")),
+                None if stamp::is_set(&self.files)? => {
+                    Err(damage(&self.folder, "has lost both the log and its record"))
+                }
                 None => Ok(None),
             };
         };
@@ -206,6 +227,8 @@ impl Log {
             syncfs(File::open(&self.files)?)?;
             if place.copy()?.is_none() {
                 place.remove_spare()?;
+                stamp::remove(&self.files)?;
+                links::sync(&self.files)?;
                 remove_folder(&plain)?;
                 links::sync(&self.folder)?;
                 fs::remove_file(self.record_path())?;
@@ -239,6 +262,19 @@ impl Log {
         open_folder(File::open(&self.files)?, &record.path, resolve)
     }
 
+    /// Fails if the log's path shows neither the log nor the subvolume's own directory.
+    fn refuse_other_mount(&self, record: &Record) -> io::Result<()> {
+        let plain = self.plain(record);
+        let shown = identity_of(&self.shown(record)?.metadata()?);
+        let place = Place::open(&self.files, record)?;
+        let below = identity_of(&open_beneath(&place.parent, &place.name)?.metadata()?);
+        if shown != below && shown != identity_of(&plain.metadata()?) {
+            let point = self.files.join(&record.path);
+            return Err(damage(&plain, &format!("is hidden: unmount {}", point.display())));
+        }
+        Ok(())
+    }
+
     fn attach(&self, record: &Record) -> io::Result<()> {
         let plain = self.plain(record);
         let shown = self.shown(record)?;
@@ -246,11 +282,7 @@ impl Log {
         if identity == identity_of(&plain.metadata()?) {
             return Ok(());
         }
-        let place = Place::open(&self.files, record)?;
-        if identity != identity_of(&open_beneath(&place.parent, &place.name)?.metadata()?) {
-            let point = self.files.join(&record.path);
-            return Err(damage(&plain, &format!("is hidden: unmount {}", point.display())));
-        }
+        self.refuse_other_mount(record)?;
         // The pool may have been away, and have lost the last writes to the copy.
         mirror::forget(record.token);
         // A killed daemon may have left the record in memory only.
@@ -294,6 +326,10 @@ impl Log {
     }
 
     fn fault(&self, cause: &io::Error) -> Error {
+        if let Some(reason) = damage_in(cause) {
+            let volume = self.name.clone();
+            return Error::Pool(Box::new(CopyFault::LogDamaged { volume, reason }));
+        }
         store::bad(&self.name, format!("its log outside the pool: {cause}"))
     }
 }
@@ -361,7 +397,10 @@ pub(crate) fn may_be_split(dir: &Path, volume: &Volume) -> bool {
         return false;
     }
     let has_record = volume.mountpoint.with_file_name(RECORD).try_exists().unwrap_or(true);
-    has_record || !plain_folders(&dir.join(&volume.name)).is_ok_and(|all| all.is_empty())
+    let has_stamp = stamp::is_set(&volume.mountpoint).unwrap_or(true);
+    has_record
+        || has_stamp
+        || !plain_folders(&dir.join(&volume.name)).is_ok_and(|all| all.is_empty())
 }
 
 /// The directory that the volume's record names, for reports; `None` without a readable record.
@@ -383,25 +422,35 @@ pub(super) fn plain_folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-/// Unmounts the log of the volume in `folder` from its `files`. This works without the record.
+/// Unmounts the log of the volume in `folder` from its `files`. This works without the record and the plain
+/// directory, because the mount is on the directory with the copy.
 pub(super) fn unmount_all(folder: &Path, files: &Path) -> io::Result<()> {
-    for plain in plain_folders(folder)? {
-        // Without the pool, nothing is mounted in it.
-        let Ok(files) = files.canonicalize() else { return Ok(()) };
-        let own = identity_of(&plain.symlink_metadata()?);
-        let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-        for mount in mountinfo::mounts(&mounts).filter(|mount| mount.point.starts_with(&files)) {
-            if mount.point.symlink_metadata().is_ok_and(|found| identity_of(&found) == own) {
-                unmount(&mount.point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
-            }
+    // The volume is not pooled.
+    if files.starts_with(folder) {
+        return Ok(());
+    }
+    // Without the pool, nothing is mounted in it.
+    let Ok(files) = files.canonicalize() else { return Ok(()) };
+    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
+    for mount in mountinfo::mounts(&mounts) {
+        let Ok(inside) = mount.point.strip_prefix(&files) else { continue };
+        let tree = open_tree(CWD, &files, CLONE)?;
+        let Ok(below) = open_beneath(&tree, inside) else { continue };
+        let mut entries = fs::read_dir(path_of(&below))?.flatten();
+        if entries.any(|entry| entry.file_name().to_string_lossy().starts_with(COPY_PREFIX)) {
+            unmount(&mount.point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
         }
     }
     Ok(())
 }
 
 fn damage(path: &Path, what: &str) -> io::Error {
-    let advice = "see \"When the log is damaged\" in docs/reference/volumes.md";
-    io::Error::other(format!("{} {what}; {advice}", path.display()))
+    io::Error::other(Damage(format!("{} {what}", path.display())))
+}
+
+/// The text of an error from [`damage`]; `None` for any other.
+fn damage_in(error: &io::Error) -> Option<String> {
+    Some(error.get_ref()?.downcast_ref::<Damage>()?.0.clone())
 }
 
 fn identity_of(found: &fs::Metadata) -> [u64; 2] {

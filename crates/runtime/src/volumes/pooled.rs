@@ -70,6 +70,9 @@ impl Runtime {
             if let Err(error) = self.expire_snapshots(&report).await {
                 warn!(%error, "cannot remove old snapshots; retrying");
             }
+            if let Err(error) = self.find_busy_logs().await {
+                warn!(%error, "cannot look for busy logs; retrying");
+            }
             if let Err(error) = self.remove_empty_pool().await {
                 warn!(%error, "cannot remove the empty pool; retrying");
             }

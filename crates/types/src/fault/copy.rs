@@ -109,6 +109,17 @@ faults! {
             => format!("a snapshot would omit the nested subvolume {path:?}"),
             "stop the volume's containers, set the shell variable d to that path, and make it a plain directory: \
              `t=$(mktemp -d \"$d.XXXXXX\") && cp -aT \"$d\" \"$t\" && rm -r \"$d\" && mv -T \"$t\" \"$d\"`";
+        /// The volume's log outside the pool, or the record of it, is missing or doesn't match the volume.
+        LogDamaged "log_damaged" { volume: String, reason: String }
+            => format!("the log of volume {volume} is damaged: {reason}"),
+            or_else(
+                "undo the damage, as \"When the log is damaged\" in docs/reference/volumes.md says",
+                Loss::RecentWrites,
+                &format!(
+                    "go back to a snapshot or backup with `swarm volume restore --snapshot ID {volume}`"
+                ),
+                "you give up the writes since then",
+            );
         /// The copy needs a snapshot, but the volume is a plain directory.
         NotPooled "volume_not_pooled" { volume: String }
             => format!("volume {volume} is not in the pool"), "wait for its conversion";

@@ -553,7 +553,7 @@ pub const LABELS: &[Label] = &[
         kinds: &[Volume],
         value: "a folder relative to the top of the volume, such as pg_wal",
         field: "policy.log",
-        effect: "From the next start on, this folder stays outside the pool, where commits are faster.",
+        effect: "This folder stays outside the pool, where commits are faster. A change takes one short stop.",
         set: |it, _, text| {
             if !it.policy.needs_pool() {
                 return Err(explained(

@@ -362,6 +362,12 @@ pub struct ReportedVolume {
     pub is_empty: bool,
     /// The directory of this pooled volume that is outside the pool.
     pub log: Option<String>,
+    /// Why its log outside the pool cannot be used.
+    pub log_damage: Option<String>,
+    /// The directory that the last start wanted outside the pool, while it has no files.
+    pub missing_log: Option<String>,
+    /// A busy directory that would be faster outside the pool. It is reported for one day.
+    pub busy_log: Option<String>,
     /// The images that ran on this copy.
     pub images: Vec<ImageRecord>,
 }

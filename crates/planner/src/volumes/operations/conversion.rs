@@ -1,4 +1,5 @@
-//! Chooses the moment at which the volumes of a group move into their node's pool, or out of it.
+//! Chooses the moment at which the volumes of a group move into their node's pool, or out of it, and at which
+//! a log does.
 //!
 //! No user has ordered the stop for a certain time, so it gives way to all work that it could break.
 
@@ -6,26 +7,29 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, VolumeActivity};
-use swarm_types::{ClusterTime, Reason, Service, TaskState};
+use swarm_types::{ClusterTime, Reason, Service, TaskState, Volume};
 
-use super::running::{Running, VolumeDecision};
+use super::running::{Running, Step, VolumeDecision};
 use super::{obsolete, retry};
 use crate::facts::stack::{newest, services_of};
+use crate::plan::builder::decided_task;
 use crate::plan::disruption::{check_disruption, stop_order};
 use crate::volumes::group::{VolumeGroup, tasks_of};
-use crate::volumes::pool::storage;
+use crate::volumes::locate::is_readable;
+use crate::volumes::pool::{log_awaits_stop, storage};
 use crate::volumes::standby::{INIT_PERIOD, initializes_until};
 
 /// How often a waiting conversion looks at its services. Their rollouts mark no volume for the planner.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time after `now` before which the conversion must not start; `None` if nothing delays it.
+/// The time after `now` before which the tasks on the volumes `to_convert` must not stop; `None` if nothing
+/// delays that.
 pub(super) fn delayed_until(
     view: &Snapshot,
     group: &VolumeGroup<'_>,
+    to_convert: &[&Volume],
     now: ClusterTime,
 ) -> Option<ClusterTime> {
-    let to_convert = group.to_convert(view);
     let tasks = tasks_of(view, to_convert.iter().copied());
     // Wait out the retry delay if an earlier attempt has failed or given way. `None` means no delay, and is less
     // than any time, so each `max` below keeps the latest bound.
@@ -45,6 +49,31 @@ pub(super) fn delayed_until(
         until = until.max(Some(now.after(POLL_INTERVAL)));
     }
     until.filter(|at| *at > now)
+}
+
+/// Stops the tasks on a volume once after its log label has changed. The node moves the log before it starts
+/// their successors. These carry the new label, so a move that fails causes no second stop.
+pub(super) fn move_log(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Step {
+    if !log_awaits_stop(view, volume) || !is_readable(view, volume) {
+        return Step::Wait(None);
+    }
+    let group = VolumeGroup::of(view, volume);
+    let tasks = tasks_of(view, std::iter::once(volume));
+    // A job must not be interrupted, and the stop of a conversion may move the log too.
+    let has_job = tasks.iter().any(|task| task.job_iteration.is_some());
+    if has_job || !group.to_convert(view).is_empty() {
+        return Step::Wait(Some(now.after(POLL_INTERVAL)));
+    }
+    if let Some(until) = delayed_until(view, &group, &[volume], now) {
+        return Step::Wait(Some(until));
+    }
+    let mut decision = VolumeDecision::default();
+    decision.expect_unchanged(volume);
+    for task in tasks.iter().filter(|task| task.wanted()) {
+        decision.expect.push(decided_task(task));
+        decision.changes.push(stop_order(task, Reason::VolumeOperation));
+    }
+    Step::Decide(decision)
 }
 
 /// True during a start, a rollout or a migration that involves the group's services.

@@ -54,6 +54,10 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     if view.tasks_mounting(&copy.name).any(|task| task.node == Some(node)) {
         return None;
     }
+    // Without its log, a copy can neither become a snapshot nor be compared with one. `swarm doctor` names it.
+    if copy.log_damage.is_some() && (record.joins_history || !record.snapshot.is_empty()) {
+        return None;
+    }
     // A copy that a restore has replaced becomes a snapshot. If that can't be described, the copy stays.
     let keep_as = if record.joins_history { Some(replaced(volume, copy)?) } else { None };
     Some(ObsoleteCopy {

@@ -56,7 +56,9 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if builder.view.is_drill() {
         return Step::Wait(None);
     }
-    start_due(builder, volume).or_else(|| follow_label(builder, volume))
+    start_due(builder, volume)
+        .or_else(|| follow_label(builder, volume))
+        .or_else(|| conversion::move_log(builder.view, volume, builder.now))
 }
 
 /// Follows a change of the group's standby or history labels. Both need the node's pool, so this converts the
@@ -82,11 +84,12 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if let Some(decision) = conversion::stay_in_pool(&group) {
         return Step::Decide(decision);
     }
-    let Some(first) = group.to_convert(view).first().copied() else { return Step::Wait(None) };
+    let to_convert = group.to_convert(view);
+    let Some(first) = to_convert.first().copied() else { return Step::Wait(None) };
     if !may_start(view, OperationKind::Convert) || !is_readable(view, first) {
         return Step::Wait(None);
     }
-    match conversion::delayed_until(view, &group, builder.now) {
+    match conversion::delayed_until(view, &group, &to_convert, builder.now) {
         Some(until) => Step::Wait(Some(until)),
         None => start(builder, first, &group, OperationKind::Convert),
     }

@@ -189,7 +189,7 @@ fields! {
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy, needs_pool, log }
-    ReportedVolume { name, is_unmanaged, stack, scope, mark, images, has_container_writer, announced_pause, is_pooled, is_empty, log }
+    ReportedVolume { name, is_unmanaged, stack, scope, mark, images, has_container_writer, announced_pause, is_pooled, is_empty, log, log_damage, missing_log, busy_log }
     VolumeMount { name, target }
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }

@@ -3,15 +3,16 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use swarm_disk::Space;
 use tracing::{info, warn};
 
-use super::{Log, may_be_split, mirror, open_beneath, path_of, plain_folders};
+use super::{Log, may_be_split, mirror, plain_folders, report, split_path};
 use crate::volumes::{Volume, links, size, store};
-use crate::{Error, Runtime, Status};
+use crate::{Error, Runtime};
 
 /// File in a volume's folder, from a start without the log's directory until a task is healthy. A program
 /// that repeats an interrupted initialization may have to remove that directory.
@@ -20,45 +21,42 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Runtime {
     /// Splits or joins a pooled volume before a start, so that the directory `wanted` is its log outside the
-    /// pool; empty means none. Leaves the volume as it is while a container runs on it, or if a disk is full.
+    /// pool; empty means none. Leaves the volume as it is while a container or a `cp` uses it, or if a disk
+    /// is full.
     ///
     /// # Errors
     ///
-    /// [`Error::BadVolume`] if the parts of a split volume don't match, and the disk's errors.
+    /// [`Error::Pool`] if the parts of a split volume don't match, and the disk's errors.
     pub fn arrange_log<'a>(
         &'a self,
         name: &'a str,
         wanted: &'a str,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let folder = self.options.volume_dir.join(name);
-            let list = move |_: &Path| plain_folders(&folder).map_err(Error::io("find a log"));
-            if wanted.is_empty() && self.on_disk("find a log", list).await?.is_empty() {
-                return Ok(());
-            }
-            // Each start takes this lock after it has become pending.
-            let held = self.hold_volumes([name.to_owned()].into()).await?;
             let Some(volume) = self.volume(name).await? else { return Ok(()) };
-            if !volume.is_pooled {
+            let found = volume.clone();
+            let path = wanted.to_owned();
+            let compare = move |_: &Path| Ok(split_path(&found).unwrap_or_default() == path);
+            // The start itself mounts and checks a log that is in its place.
+            if !volume.is_pooled || self.on_disk("find a log", compare).await? {
                 return Ok(());
             }
-            for container in self.users(name).await? {
-                let is_pending = self.has_pending_start(&container);
-                let status = match self.status(&container).await {
-                    Err(Error::NotFound { .. }) => continue,
-                    status => status?,
-                };
-                if is_pending || matches!(status, Status::Running { .. } | Status::Paused { .. }) {
-                    info!(
-                        volume = name,
-                        container, "the log stays as it is while a container runs"
-                    );
+            let idle = match self.hold_idle(&volume).await {
+                Ok(idle) => idle,
+                Err(error) => {
+                    info!(volume = name, %error, "the log stays as it is until the next start");
                     return Ok(());
                 }
+            };
+            // Another copy may have taken the name before the lock.
+            if self.volume(name).await?.as_ref() != Some(&volume) {
+                return Ok(());
             }
+            let held = Arc::clone(&idle.held);
             let wanted = wanted.to_owned();
             let reserve = self.options.disk_reserve;
             let work = move |dir: &Path| {
+                let _idle = idle;
                 let log = Log::lock(dir, &volume)?;
                 if let Err(error) = log.arrange(Path::new(&wanted), reserve) {
                     warn!(volume = volume.name, %error, "cannot move the log; retrying at the next start");
@@ -184,11 +182,8 @@ impl Log {
             return Ok(());
         }
         let mark = self.folder.join(INITIALIZING);
-        let has_files = match open_beneath(File::open(&self.files)?, wanted) {
-            Err(absent) if absent.kind() == ErrorKind::NotFound => false,
-            opened => fs::read_dir(path_of(&opened?))?.next().is_some(),
-        };
-        if !has_files {
+        fs::write(self.folder.join(report::WANTED), wanted.as_os_str().as_encoded_bytes())?;
+        if !report::has_files(&self.files, wanted)? {
             warn!(volume = self.name, path = %wanted.display(), "the log has no files yet");
             return File::create(mark)?.sync_all();
         }

@@ -153,6 +153,7 @@ fn damaged_part_fails_the_start_until_it_is_back() {
         ("mv ../log.json ../kept", "mv ../kept ../log.json"),
         ("cp ../log.json ../kept; echo { >../log.json", "mv ../kept ../log.json"),
         ("mv $P $F/kept", "mv $F/kept $P"),
+        ("mv $P $F/kept; mv ../log.json ../kept", "mv $F/kept $P; mv ../kept ../log.json"),
         ("mv $P $F/kept; cp -a $F/kept $P", "rm -r $P; mv $F/kept $P"),
         ("mount -t tmpfs none db/wal", "umount db/wal"),
         ("mv db old; mkdir -p db/wal", "rm -r db; mv old db"),
@@ -163,7 +164,9 @@ fn damaged_part_fails_the_start_until_it_is_back() {
         run(harm);
         assert!(may_be_split(rig.dir.path(), &rig.volume), "{harm}");
         assert!(rig.log().mount().is_err(), "{harm}");
+        assert!(report::damage(rig.dir.path(), &rig.volume).is_some(), "{harm}");
         run(repair);
+        assert_eq!(report::damage(rig.dir.path(), &rig.volume), None, "{harm}");
         rig.log().mount().unwrap();
 
         assert_eq!(rig.sh("cat db/wal/1"), "a\n", "{harm}");
@@ -179,10 +182,27 @@ fn link_and_unfinished_initialization_are_not_split() {
     assert!(rig.log().arrange(Path::new("link/wal"), 0).is_err());
     assert!(rig.log().arrange(Path::new(WAL), u64::MAX).is_err());
     rig.start("new");
+    assert_eq!(report::missing(rig.dir.path(), &rig.volume).as_deref(), Some("new"));
     rig.sh("test ! -e new; mkdir new; touch new/1");
+    assert_eq!(report::missing(rig.dir.path(), &rig.volume), None);
     rig.start("new");
 
     assert!(!rig.is_split());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn volume_without_log_and_record_has_no_snapshot_but_can_be_removed() {
+    let rig = Rig::new();
+    rig.start(WAL);
+    let plain = plain_folders(&rig.dir.path().join("pg")).unwrap().remove(0);
+    rig.sh(&format!("rm -r ../log.json {}", plain.display()));
+
+    let refused = rig.log().snapshot(&rig.pool.root().join("late/data"));
+
+    let Err(Error::Pool(fault)) = refused else { panic!("{refused:?}") };
+    assert!(matches!(*fault, CopyFault::LogDamaged { .. }), "{fault}");
+    store::remove(rig.dir.path(), "pg").unwrap();
 }
 
 #[test]

@@ -15,8 +15,6 @@ impl Rig {
         fs::create_dir(self.file(home, "pg", "wal")).unwrap();
         self.commit(home, "first");
         self.set_label("swarm.volume.log=wal");
-        self.shows("doctor", "wal of volume pg");
-        self.run("service update -d --force db");
         self.runs_on(home, 3);
         assert!(self.plain_log(home).is_some());
         [home, other]
@@ -72,7 +70,6 @@ fn story_log_outside_the_pool_is_in_every_copy_and_returns_with_its_label() {
 
     rig.commit_in_task("fifth");
     rig.run("volume update -d --label-rm swarm.volume.log pg");
-    rig.run("service update -d --force db");
     until("the log is back in the pool", || match rig.plain_log(other) {
         Some(plain) => Err(plain.display().to_string()),
         None => Ok(()),
