@@ -147,6 +147,7 @@ async fn delete(
         let is_named = volume.as_ref().is_some_and(is_named);
         let released = release(local, &copy, request.prune, is_named);
         warnings = match last_state {
+            LastState::Keep if is_damaged_old_copy(local, &copy).await => released.await?.warnings,
             LastState::Keep => with_last_snapshot(local, name, released).await?,
             LastState::Delete => released.await?.warnings,
         };
@@ -159,6 +160,16 @@ async fn delete(
         report(local, volume).await;
     }
     Ok(v1::RemoveLocalVolumeResponse { warnings })
+}
+
+/// A copy with a damaged log can have no last snapshot. It needs none if the managers say that it isn't current.
+async fn is_damaged_old_copy(local: &LocalNode, copy: &ReportedVolume) -> bool {
+    if copy.log_damage.is_none() {
+        return false;
+    }
+    let Ok(Some(member)) = local.member().await else { return false };
+    let current = member.volumes.current_copies().await;
+    current.is_ok_and(|names| !names.contains(&copy.name))
 }
 
 /// Takes the last snapshot of a volume with history before the managers forget the volume, so that a

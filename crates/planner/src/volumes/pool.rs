@@ -37,6 +37,11 @@ pub(crate) fn is_pooled(view: &Snapshot, volume: &Volume) -> bool {
     storage(view, volume) == Some(Storage::Pool)
 }
 
+/// True if the current copy is known to have a damaged log, and so can have no snapshot.
+pub(crate) fn has_damaged_log(view: &Snapshot, volume: &Volume) -> bool {
+    reported(view, volume).is_some_and(|copy| copy.log_damage.is_some())
+}
+
 /// True if the current copy is known to have no files.
 pub(crate) fn is_empty(view: &Snapshot, volume: &Volume) -> bool {
     reported(view, volume).is_some_and(|it| it.is_empty)

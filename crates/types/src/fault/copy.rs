@@ -116,7 +116,8 @@ faults! {
                 "undo the damage, as \"When the log is damaged\" in docs/reference/volumes.md says",
                 Loss::RecentWrites,
                 &format!(
-                    "go back to a snapshot or backup with `swarm volume restore --snapshot ID {volume}`"
+                    "go back to a snapshot or backup with `swarm volume restore --snapshot ID {volume}`, or to \
+                     the standby copy with `swarm volume failover --force {volume}`"
                 ),
                 "you give up the writes since then",
             );

@@ -17,6 +17,7 @@ use super::start::OperationRequest;
 use crate::facts::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
+use crate::volumes::pool::has_damaged_log;
 use crate::volumes::recovery::Recovery;
 use crate::volumes::standby::standby_problem;
 use crate::volumes::target::ready;
@@ -32,7 +33,12 @@ pub(super) fn as_move(
         return Ok(None);
     }
     let Some(source) = volume.node else { return Ok(None) };
-    if !VolumeGroup::of(view, volume).volumes.iter().all(|member| is_readable(view, member)) {
+    let group = VolumeGroup::of(view, volume);
+    if !group.volumes.iter().all(|member| is_readable(view, member)) {
+        return Ok(None);
+    }
+    // A move would fail, and the user accepts the older standby copy.
+    if request.force && group.volumes.iter().any(|member| has_damaged_log(view, member)) {
         return Ok(None);
     }
     let name = volume.name();
@@ -64,9 +70,10 @@ pub(super) fn follow_source(
     if view.is_down(node) {
         return None;
     }
+    let can_move = |volume: &Volume| is_readable(view, volume) && !has_damaged_log(view, volume);
     let new_kind = match kind {
         // The source has returned, so no write needs to be lost.
-        Failover if running.volumes.iter().all(|(volume, _)| is_readable(view, volume)) => Move,
+        Failover if running.volumes.iter().all(|&(volume, _)| can_move(volume)) => Move,
         // The source has failed. The user was promised all writes, and only `--force` gives them up.
         Move if force && fault(view, running).is_some() && can_use_standby(view, running) => {
             Failover

@@ -2,6 +2,7 @@
 
 use swarm_planner::update_labels;
 use swarm_types::object::volume::ReportedVolume;
+use swarm_types::object::volume_operation::OperationKind::Failover;
 use swarm_types::volume_policy::LOG_LABEL;
 
 use super::Rig;
@@ -60,4 +61,23 @@ fn busy_log_is_a_hint_and_a_damaged_one_a_fault_with_a_way_out() {
     let damaged = problems.iter().find(|problem| problem.key == "volume/pg/log_damaged").unwrap();
     assert_eq!(damaged.fault.as_ref().unwrap().code, "log_damaged");
     assert_has(&damaged.advice, "swarm volume restore --snapshot ID pg");
+}
+
+#[test]
+fn forced_failover_leaves_a_damaged_log_on_a_ready_node() {
+    let (mut rig, db) = Rig::with_standby();
+    let standby = rig.number(rig.standby().node);
+    report(&mut rig, |copy| copy.log_damage = Some("it is gone".into()));
+
+    rig.start(Failover, "pg", None, |request| request.force = true).unwrap();
+
+    assert_eq!(rig.kind("pg"), Some(Failover));
+    rig.finish();
+    assert_eq!(rig.nodes_of(db), [standby]);
+    assert!(rig.activity("pg").outcome(Failover).is_some());
+    let problems = rig.world.problems();
+    assert!(
+        problems.iter().any(|problem| problem.key.ends_with("/damaged_copy/pg")),
+        "{problems:?}"
+    );
 }
