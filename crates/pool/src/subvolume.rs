@@ -89,23 +89,23 @@ pub fn snapshot(source: &Path, path: &Path) -> Result<(), Error> {
     take_snapshot(source, path, Access::ReadOnly)
 }
 
-/// As [`snapshot`], but `edit` may change the files at `path` before they become read-only. A crash can leave
-/// the snapshot writable, and btrfs then refuses to send it.
+/// As [`snapshot`], but its files can be changed until [`make_read_only`]. btrfs refuses to send it before.
 ///
 /// # Errors
 ///
-/// Those of [`snapshot`] and of `edit`. No snapshot stays.
-pub fn edited_snapshot(
-    source: &Path,
-    path: &Path,
-    edit: impl FnOnce() -> io::Result<()>,
-) -> Result<(), Error> {
-    take_snapshot(source, path, Access::Writable)?;
-    let sealed = edit().and_then(|()| btrfs::make_read_only(&open(path)?));
-    if sealed.is_err() {
-        destroy(path)?;
-    }
-    sealed.map_err(Error::io("complete a snapshot"))
+/// Those of [`snapshot`].
+pub fn writable_snapshot(source: &Path, path: &Path) -> Result<(), Error> {
+    take_snapshot(source, path, Access::Writable)
+}
+
+/// Ends the changes to a [`writable_snapshot`]. This takes a commit of the pool.
+///
+/// # Errors
+///
+/// It is not a subvolume, or the pool is full or read-only.
+pub fn make_read_only(snapshot: &Path) -> Result<(), Error> {
+    let changed = open(snapshot).and_then(|it| btrfs::make_read_only(&it));
+    changed.map_err(Error::io("make a snapshot read-only"))
 }
 
 fn take_snapshot(source: &Path, path: &Path, access: Access) -> Result<(), Error> {

@@ -106,4 +106,7 @@ pub use trial::{FirstProcess, TrialError};
 pub use volumes::activity::FreezeTurn;
 pub use volumes::clear::remove as remove_tree;
 pub use volumes::history::{HistorySettings, KeptSnapshot, LastSnapshot};
-pub use volumes::{NewVolume, SpaceHolders, StagingDir, Volume, VolumeSize, VolumeSnapshot};
+pub use volumes::{
+    NewVolume, PreparedSnapshot, SpaceHolders, StagingDir, TakenSnapshot, Volume, VolumeSize,
+    VolumeSnapshot,
+};

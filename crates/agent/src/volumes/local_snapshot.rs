@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use swarm_runtime::{Runtime, StagingDir, Volume, VolumeSnapshot};
+use swarm_runtime::{PreparedSnapshot, Runtime, StagingDir, TakenSnapshot, Volume, VolumeSnapshot};
 use swarm_transfer::{Frozen, Party, PlainCopies, Turn, Writers};
 use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::object::volume_operation::OperationPhase::{self, Freezing, Preparing};
@@ -91,11 +91,12 @@ impl LocalSnapshot {
     ) -> Result<Self, CopyFailure> {
         let needs_freeze = match volumes {
             [] => false,
-            [volume] if volume.is_pooled => runtime.precopy_log(volume).await?,
+            [volume] if volume.is_pooled => runtime.has_split_log(volume).await?,
             _ => true,
         };
         if !needs_freeze {
-            return Self::of_pooled(volumes, staging).await;
+            let prepared = Moment::prepare(volumes, staging).await?;
+            return Moment::take(prepared, staging).await?.seal(staging).await;
         }
         Freeze::new(runtime, volumes, staging, rules, None).run().await
     }
@@ -135,15 +136,49 @@ impl LocalSnapshot {
     pub(super) fn pauses_of(&self, volumes: &[String]) -> Vec<Duration> {
         volumes.iter().map(|it| self.pauses.get(it).copied().unwrap_or_default()).collect()
     }
+}
 
-    async fn of_pooled(volumes: &[Volume], staging: &StagingDir) -> Result<Self, CopyFailure> {
+/// The snapshots of the pooled volumes, between the freeze and their completion.
+struct Moment {
+    /// By the name of the volume.
+    taken: Vec<(String, TakenSnapshot)>,
+    taken_at: Instant,
+}
+
+impl Moment {
+    async fn prepare(
+        volumes: &[Volume],
+        staging: &StagingDir,
+    ) -> Result<Vec<(String, PreparedSnapshot)>, CopyFailure> {
+        let mut pooled: Vec<&Volume> = volumes.iter().filter(|volume| volume.is_pooled).collect();
+        pooled.sort_by(|one, other| one.name.cmp(&other.name));
+        let mut prepared = Vec::new();
+        for volume in pooled {
+            prepared.push((volume.name.clone(), staging.prepare_snapshot(volume).await?));
+        }
+        Ok(prepared)
+    }
+
+    async fn take(
+        prepared: Vec<(String, PreparedSnapshot)>,
+        staging: &StagingDir,
+    ) -> Result<Self, CopyFailure> {
         let taken_at = Instant::now();
+        let mut taken = Vec::new();
+        for (name, snapshot) in prepared {
+            taken.push((name, staging.take_snapshot(snapshot).await?));
+        }
+        Ok(Self { taken, taken_at })
+    }
+
+    async fn seal(self, staging: &StagingDir) -> Result<LocalSnapshot, CopyFailure> {
+        let Self { taken, taken_at } = self;
         let mut snapshots = BTreeMap::new();
-        for volume in volumes.iter().filter(|it| it.is_pooled) {
-            snapshots.insert(volume.name.clone(), staging.take_snapshot(volume).await?);
+        for (name, snapshot) in taken {
+            snapshots.insert(name, staging.seal_snapshot(snapshot).await?);
         }
         let (copies, pauses) = Default::default();
-        Ok(Self { copies, snapshots, pauses, taken_at, is_one_instant: true })
+        Ok(LocalSnapshot { copies, snapshots, pauses, taken_at, is_one_instant: true })
     }
 }
 
@@ -237,7 +272,7 @@ impl<'a> Freeze<'a> {
             };
             is_one_instant = has_held && !is_late && is_undisturbed;
         }
-        Ok(LocalSnapshot { pauses, is_one_instant, ..value })
+        Ok(LocalSnapshot { pauses, is_one_instant, ..value.seal(self.staging).await? })
     }
 
     /// A start spoils the copy of a volume only until that copy is complete.
@@ -247,16 +282,18 @@ impl<'a> Freeze<'a> {
         copies: &mut PlainCopies,
         uncopied: &Mutex<BTreeSet<String>>,
         is_undisturbed: &OnceLock<bool>,
-    ) -> Result<Frozen<LocalSnapshot>, CopyFailure> {
+    ) -> Result<Frozen<Moment>, CopyFailure> {
         let _announcement = self.announce(&cast.parties).await;
         let turns = self.turns(cast).await;
+        // After the turns, because another copy that has them needs the locks of the logs.
+        let prepared = Moment::prepare(self.volumes, self.staging).await?;
         let snapshots = async {
-            let taken = LocalSnapshot::of_pooled(self.volumes, self.staging).await?;
+            let taken = Moment::take(prepared, self.staging).await?;
             // The managers must not hear of snapshots that will be taken again: a release may begin then.
             if self.barrier.is_some() || !self.plain.is_empty() {
                 cast.mounters.check_no_start().await?;
             }
-            Ok::<LocalSnapshot, CopyFailure>(taken)
+            Ok::<Moment, CopyFailure>(taken)
         };
         let others = async {
             if self.barrier.is_some() {

@@ -9,7 +9,7 @@
 //!
 //! The subvolume also has a [`stamp`], so it never passes for a whole volume if the other parts are lost.
 //!
-//! [`Log::snapshot`] moves the copy to `PATH` in the snapshot, so all that is made from one is a whole volume.
+//! Each [`snapshot`] gets the copy at `PATH`, so all that is made from one is a whole volume.
 //!
 //! One atomic exchange at `PATH` decides a split or a join. The record says `is_changing` around it, and
 //! [`Log::settle`] then follows what it finds there. At any other time, parts that don't match are an error, and
@@ -18,6 +18,7 @@
 mod mirror;
 pub(super) mod report;
 mod requests;
+pub(super) mod snapshot;
 mod stamp;
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,6 @@ use rustix::mount::{
 };
 use serde::{Deserialize, Serialize};
 use swarm_disk::{AtomicWrite, Durability, mountinfo};
-use swarm_pool::subvolume;
 use swarm_types::fault::CopyFault;
 
 use super::{Volume, clear, links, store};
@@ -129,42 +129,29 @@ impl Log {
     /// Fails if the volume is split, and its path doesn't show the log.
     fn check_mount(&self) -> io::Result<()> {
         let Some(record) = self.settle()? else { return Ok(()) };
-        let plain = self.plain(&record);
-        if identity_of(&self.shown(&record)?.metadata()?) != identity_of(&plain.metadata()?) {
+        if !self.is_mounted(&record)? {
             return Err(io::Error::other("it was unmounted during the copy; try again"));
         }
         Ok(())
     }
 
-    /// Brings the copy up to date. Returns `false` if the volume is not split.
-    pub(super) fn update_copy(&self) -> Result<bool, Error> {
-        let updated = self.settle().and_then(|record| match record {
-            Some(record) => self.mirror(&record).map(|()| true),
-            None => Ok(false),
-        });
-        updated.map_err(|cause| self.fault(&cause))
+    fn is_mounted(&self, record: &Record) -> io::Result<bool> {
+        let shown = self.shown(record)?.metadata()?;
+        Ok(identity_of(&shown) == identity_of(&self.plain(record).metadata()?))
     }
 
-    /// Takes a read-only snapshot of the whole volume. The writers of a split one must be frozen or stopped: it
-    /// fails if the log changes meanwhile.
-    pub(super) fn snapshot(&self, path: &Path) -> Result<(), Error> {
-        let Some(record) = self.settle().map_err(|cause| self.fault(&cause))? else {
-            return Ok(subvolume::snapshot(&self.files, path)?);
-        };
-        let plain = self.plain(&record);
-        let before = mirror::states(&plain).map_err(|cause| self.fault(&cause))?;
-        self.mirror(&record).map_err(|cause| self.fault(&cause))?;
-        let complete = || {
-            if mirror::states(&plain)? != before {
-                return Err(io::Error::other("a container wrote to the volume's log meanwhile"));
+    /// Brings the copy up to date, and returns it with the record; `None` if the volume is not split.
+    fn update_copy(&self) -> Result<Option<(Record, File)>, Error> {
+        let update = || -> io::Result<Option<(Record, File)>> {
+            let Some(record) = self.settle()? else { return Ok(None) };
+            // The pool may have been away, and have lost the last writes to the copy.
+            if !self.is_mounted(&record)? {
+                mirror::forget(record.token);
             }
-            stamp::remove(path)?;
-            let place = Place::open(path, &record)?;
-            place.remove_spare()?;
-            place.raise_copy(&mut || Ok(()))?;
-            place.remove_spare()
+            let copy = self.mirror(&record)?;
+            Ok(Some((record, copy)))
         };
-        Ok(subvolume::edited_snapshot(&self.files, path, complete)?)
+        update().map_err(|cause| self.fault(&cause))
     }
 
     /// Moves the directory `path` of a whole volume out of the pool. No container may run. Call
@@ -276,18 +263,16 @@ impl Log {
     }
 
     fn attach(&self, record: &Record) -> io::Result<()> {
-        let plain = self.plain(record);
-        let shown = self.shown(record)?;
-        let identity = identity_of(&shown.metadata()?);
-        if identity == identity_of(&plain.metadata()?) {
+        if self.is_mounted(record)? {
             return Ok(());
         }
         self.refuse_other_mount(record)?;
+        let shown = self.shown(record)?;
         // The pool may have been away, and have lost the last writes to the copy.
         mirror::forget(record.token);
         // A killed daemon may have left the record in memory only.
         syncfs(&shown)?;
-        let tree = open_tree(CWD, &plain, CLONE)?;
+        let tree = open_tree(CWD, self.plain(record), CLONE)?;
         let by_descriptors =
             MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
         move_mount(&tree, "", &shown, "", by_descriptors)?;
@@ -295,10 +280,12 @@ impl Log {
         Ok(mount_remount(path_of(&tree), MountFlags::BIND | as_the_pool, "")?)
     }
 
-    fn mirror(&self, record: &Record) -> io::Result<()> {
+    /// Updates the copy, and returns it.
+    fn mirror(&self, record: &Record) -> io::Result<File> {
         let place = Place::open(&self.files, record)?;
         let copy = place.copy()?.ok_or(ErrorKind::NotFound)?;
-        mirror::update(record.token, &File::open(self.plain(record))?, &copy)
+        mirror::update(record.token, &File::open(self.plain(record))?, &copy)?;
+        Ok(copy)
     }
 
     fn plain(&self, record: &Record) -> PathBuf {
@@ -389,6 +376,14 @@ impl Place {
         flags.set(IFlags::IMMUTABLE, is_immutable);
         Ok(ioctl_setflags(&point, flags)?)
     }
+}
+
+/// Copies the changes of the volume's log into the pool, if it is split.
+pub(super) fn precopy(dir: &Path, volume: &Volume) -> Result<(), Error> {
+    if may_be_split(dir, volume) {
+        Log::lock(dir, volume)?.update_copy()?;
+    }
+    Ok(())
 }
 
 /// Whether the volume may have a log outside the pool. This takes no lock, so other volumes never wait for one.

@@ -56,7 +56,7 @@ use crate::locks::Locks;
 use crate::{Error, Events, Runtime};
 pub use holders::SpaceHolders;
 pub use size::VolumeSize;
-pub use snapshots::VolumeSnapshot;
+pub use snapshots::{PreparedSnapshot, TakenSnapshot, VolumeSnapshot};
 pub use staging::StagingDir;
 
 /// Longest wait for disks and for the servers of mounted volumes.

@@ -4,20 +4,23 @@
 //! node has too moves into its volume's folder, as the link `snapshot.ID.PEER`. It is the parent of the
 //! next incremental transfer between the two nodes, in either direction.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use futures::future::BoxFuture;
 use swarm_pool::subvolume;
 use swarm_types::object::pool::PoolReport;
 use swarm_types::{CopyId, IdSource, NodeId};
 
-use super::log::{Log, may_be_split};
+use super::log::snapshot::{Prepared, Taken};
+use super::log::{self, Log};
 use super::{NewVolume, StagingDir, Volume, links, pooled, store};
 use crate::{Error, Runtime};
 
 const PREFIX: &str = "snapshot.";
+/// Begins the link to a snapshot that is not complete. After a crash, it only waits for its folder's removal.
+const DRAFT_PREFIX: &str = "draft.";
 /// The link to a snapshot that is still being received.
 pub(super) const PARTIAL: &str = "partial";
 /// How long a parent is kept for a node that does not return. It holds every block overwritten since.
@@ -35,6 +38,18 @@ pub struct VolumeSnapshot {
     /// The other node that has it.
     peer: Option<NodeId>,
     pub(super) link: PathBuf,
+}
+
+/// A snapshot that is about to be taken. No container starts on a volume with a log outside the pool meanwhile.
+pub struct PreparedSnapshot {
+    id: CopyId,
+    step: Prepared,
+}
+
+/// A snapshot that has its moment, and cannot be read yet.
+pub struct TakenSnapshot {
+    id: CopyId,
+    step: Taken,
 }
 
 impl VolumeSnapshot {
@@ -70,9 +85,7 @@ pub(super) fn is_unchanged(dir: &Path, name: &str, id: CopyId) -> Result<bool, E
     };
     let Some(volume) = store::read(dir, name)? else { return Ok(false) };
     // A write to a log outside the pool counts only once its copy has it.
-    if may_be_split(dir, &volume) {
-        Log::lock(dir, &volume)?.update_copy()?;
-    }
+    log::precopy(dir, &volume)?;
     Ok(subvolume::is_unchanged(&volume.mountpoint, &snapshot.path)?)
 }
 
@@ -162,21 +175,48 @@ impl StagingDir {
         self.change(|path, dir| list(dir, path)).await
     }
 
-    /// Takes a snapshot of a pooled volume. If [`Runtime::precopy_log`] finds a log, its writers must be frozen
-    /// or stopped.
+    /// Does the part of a pooled volume's snapshot that can precede a freeze. It locks the volume's log, so
+    /// prepare several volumes in the order of their names.
     ///
     /// # Errors
     ///
     /// [`Error::Pool`] and the disk's errors.
-    pub async fn take_snapshot(&self, volume: &Volume) -> Result<VolumeSnapshot, Error> {
+    pub async fn prepare_snapshot(&self, volume: &Volume) -> Result<PreparedSnapshot, Error> {
         let volume = volume.clone();
         let id: CopyId = IdSource::system().draw();
         self.change(move |path, dir| {
-            let link = format!("{PREFIX}{id}");
+            let link = format!("{DRAFT_PREFIX}{id}");
             let files = links::create_for_snapshot(dir, path, &link, &volume.name)?;
-            Log::lock(dir, &volume)?.snapshot(&files)?;
-            let name = volume.name;
-            VolumeSnapshot::read(dir, path.join(link)).ok_or(Error::VolumeMissing { name })
+            Ok(PreparedSnapshot { id, step: Log::lock(dir, &volume)?.prepare_snapshot(&files)? })
+        })
+        .await
+    }
+
+    /// Takes the snapshot. With [`Runtime::has_split_log`], the volume's writers must be frozen or stopped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BadVolume`] if its log changes meanwhile, [`Error::Pool`] and the disk's errors.
+    pub async fn take_snapshot(&self, prepared: PreparedSnapshot) -> Result<TakenSnapshot, Error> {
+        let PreparedSnapshot { id, step } = prepared;
+        self.change(move |_, _| Ok(TakenSnapshot { id, step: step.take()? })).await
+    }
+
+    /// Does the part of a snapshot that can follow the thaw. Only then is it one of [`Self::snapshots`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Pool`] and the disk's errors.
+    pub async fn seal_snapshot(&self, taken: TakenSnapshot) -> Result<VolumeSnapshot, Error> {
+        const ACTION: &str = "complete a snapshot";
+        let TakenSnapshot { id, step } = taken;
+        self.change(move |path, dir| {
+            step.complete()?;
+            let link = path.join(format!("{PREFIX}{id}"));
+            let renamed = fs::rename(path.join(format!("{DRAFT_PREFIX}{id}")), &link);
+            renamed.map_err(Error::io(ACTION))?;
+            let sealed = VolumeSnapshot::read(dir, link);
+            sealed.ok_or_else(|| Error::io(ACTION)(io::Error::from(io::ErrorKind::NotFound)))
         })
         .await
     }
@@ -244,13 +284,16 @@ impl StagingDir {
         .await
     }
 
-    /// Stages a volume with the files of a pooled one. Both share their blocks.
+    /// Stages a volume with the files of one of this folder's snapshots, which it replaces.
     ///
     /// # Errors
     ///
     /// As [`Self::stage`], and [`Error::Pool`].
-    pub async fn stage_clone(&self, volume: NewVolume, source: &Volume) -> Result<(), Error> {
-        let snapshot = self.take_snapshot(source).await?;
+    pub async fn stage_clone(
+        &self,
+        volume: NewVolume,
+        snapshot: VolumeSnapshot,
+    ) -> Result<(), Error> {
         self.discard(&volume.name).await?;
         self.change(move |path, dir| {
             let folder = path.join(store::create(path, &volume)?.name);

@@ -20,6 +20,7 @@ use tracing::warn;
 
 use super::job::{Job, copy_name, done, is_published, new_mark, pull_images};
 use crate::volumes::CopyFailure;
+use crate::volumes::local_snapshot::LocalSnapshot;
 use crate::volumes::mounters::Mounters;
 
 pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
@@ -100,7 +101,9 @@ impl Part<'_> {
         }
         let old = runtime.volume(&copy.name).await?.ok_or_else(|| self.missing())?;
         if old.is_pooled {
-            self.staging.stage_clone(self.new_copy(&old.labels).await?, &old).await?;
+            let rules = self.job.pause_rules();
+            let snapshot = LocalSnapshot::take_pooled(runtime, &old, self.staging, rules).await?;
+            self.staging.stage_clone(self.new_copy(&old.labels).await?, snapshot).await?;
         } else {
             let usage = swarm_transfer::usage(&old.mountpoint).await?;
             self.job.estimate().total_bytes += usage.bytes;

@@ -1,18 +1,23 @@
 //! Makes one directory equal to another, and writes nothing if it already is.
 //!
-//! A container may change the source at any moment, so no link in it is followed. No container can reach the
-//! target. Contents, links, owners, modes and the mtimes of files are copied.
+//! A container may change the source at any moment, and can put a folder of its own in the target's place. So no
+//! link is followed on either side. Contents, links, owners, modes, ACLs, `user.*` attributes and the mtimes of
+//! files are copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, fchown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat, openat2};
+use rustix::fs::{
+    Mode, OFlags, ResolveFlags, XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr, openat,
+    openat2,
+};
+use rustix::io::Errno;
 
 use super::{open_beneath, path_of};
 use crate::volumes::clear;
@@ -30,13 +35,26 @@ static KNOWN: Mutex<BTreeMap<u64, Seen>> = Mutex::new(BTreeMap::new());
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct State {
     inode: u64,
+    birth: Option<SystemTime>,
     ctime: (i64, i64),
+    mtime: (i64, i64),
     length: u64,
 }
 
 impl State {
     fn of(found: &Metadata) -> Self {
-        Self { inode: found.ino(), ctime: (found.ctime(), found.ctime_nsec()), length: found.len() }
+        Self {
+            inode: found.ino(),
+            birth: found.created().ok(),
+            ctime: (found.ctime(), found.ctime_nsec()),
+            mtime: (found.mtime(), found.mtime_nsec()),
+            length: found.len(),
+        }
+    }
+
+    /// A rename changes only the ctime.
+    fn is_renamed(self, earlier: Self) -> bool {
+        Self { ctime: earlier.ctime, ..self } == earlier
     }
 }
 
@@ -59,8 +77,17 @@ pub(super) fn forget(token: u64) {
 
 /// A file that changes during the call may be torn until the next one. Nothing is synced in the target.
 pub(super) fn update(token: u64, source: &File, target: &File) -> io::Result<()> {
+    run(token, source, target, true)
+}
+
+/// As [`update`], but never waits for a flush of the source. The next update reads the same files again.
+pub(super) fn update_frozen(token: u64, source: &File, target: &File) -> io::Result<()> {
+    run(token, source, target, false)
+}
+
+fn run(token: u64, source: &File, target: &File, may_flush: bool) -> io::Result<()> {
     let before = known().remove(&token).unwrap_or_default();
-    let mut pass = Pass { before, now: Seen::default(), entries: 0 };
+    let mut pass = Pass { before, now: Seen::default(), entries: 0, may_flush };
     pass.folder(source, target, Path::new(""))?;
     known().insert(token, pass.now);
     Ok(())
@@ -104,6 +131,7 @@ struct Pass {
     before: Seen,
     now: Seen,
     entries: usize,
+    may_flush: bool,
 }
 
 impl Pass {
@@ -117,7 +145,7 @@ impl Pass {
             let handle = match openat(source, name.as_os_str(), flags, Mode::empty()) {
                 Ok(handle) => File::from(handle),
                 // The program has removed or renamed it since the listing.
-                Err(rustix::io::Errno::NOENT) => {
+                Err(Errno::NOENT) => {
                     obsolete.insert(name.clone());
                     continue;
                 }
@@ -125,23 +153,28 @@ impl Pass {
             };
             let found = handle.metadata()?;
             let copy = path_of(target).join(name);
-            // Databases recycle log files by renaming them. A renamed copy adds nothing to a snapshot.
+            let mut has_content = false;
+            // Databases recycle many log files at once by renaming them. Such a file is not read again, and its
+            // renamed copy adds nothing to a snapshot.
             if let Some(former) = self.before.paths.get(&found.ino()).and_then(|it| it.file_name())
                 && copy.symlink_metadata().is_err()
                 && obsolete.remove(former)
                 && path_of(target).join(former).symlink_metadata().is_ok()
             {
                 fs::rename(path_of(target).join(former), &copy)?;
+                let earlier = self.before.settled.get(&path.join(former));
+                has_content = earlier.is_some_and(|earlier| State::of(&found).is_renamed(*earlier));
             }
             if copy.symlink_metadata().is_ok_and(|present| !can_become(&present, &found)) {
                 remove(&copy)?;
+                has_content = false;
             }
             if found.is_dir() {
                 fs::create_dir_all(&copy)?;
                 let below = open_beneath(&handle, Path::new("."))?;
-                self.folder(&below, &File::open(&copy)?, &path.join(name))?;
+                self.folder(&below, &open_beneath(target, Path::new(name))?, &path.join(name))?;
             } else if found.is_file() {
-                self.file(&handle, &found, &copy, path.join(name))?;
+                self.file(&handle, &found, &copy, path.join(name), has_content)?;
             } else if found.is_symlink() {
                 link(&handle, &found, &copy)?;
             } else {
@@ -152,7 +185,7 @@ impl Pass {
         for name in obsolete {
             remove(&path_of(target).join(name))?;
         }
-        copy_access(&source.metadata()?, target)
+        copy_access(source, target)
     }
 
     fn file(
@@ -161,6 +194,7 @@ impl Pass {
         found: &Metadata,
         copy: &Path,
         path: PathBuf,
+        has_content: bool,
     ) -> io::Result<()> {
         let state = State::of(found);
         self.now.paths.insert(state.inode, path.clone());
@@ -172,15 +206,18 @@ impl Pass {
         let flags = OFlags::NOATIME | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let source = File::from(rustix::fs::open(path_of(handle), flags, Mode::empty())?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let is_settled = found.ctime() + SETTLED_SECONDS < i64::try_from(now).unwrap_or_default();
-        if is_settled {
-            // A write through a mapping changes the ctime only if its page was clean.
-            source.sync_data()?;
+        let is_old = found.ctime() + SETTLED_SECONDS < i64::try_from(now).unwrap_or_default();
+        let is_settled = has_content || is_old && self.may_flush;
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let target = File::from(rustix::fs::open(copy, flags, Mode::RUSR | Mode::WUSR)?);
+        if !has_content {
+            if is_settled {
+                // A write through a mapping changes the ctime only if its page was clean.
+                source.sync_data()?;
+            }
+            swarm_transfer::update_file(&source, &target)?;
         }
-        let mut options = File::options();
-        let target = options.read(true).write(true).create(true).mode(0o600).open(copy)?;
-        swarm_transfer::update_file(&source, &target)?;
-        copy_access(found, &target)?;
+        copy_access(&source, &target)?;
         if target.metadata()?.modified()? != found.modified()? {
             target.set_modified(found.modified()?)?;
         }
@@ -220,13 +257,49 @@ fn link(handle: &File, found: &Metadata, copy: &Path) -> io::Result<()> {
     lchown(copy, Some(found.uid()), Some(found.gid()))
 }
 
-fn copy_access(wanted: &Metadata, target: &File) -> io::Result<()> {
+fn copy_access(source: &File, target: &File) -> io::Result<()> {
+    let wanted = attributes(source)?;
+    let present = attributes(target)?;
+    for name in present.keys().filter(|name| !wanted.contains_key(*name)) {
+        fremovexattr(target, name.as_slice())?;
+    }
+    for (name, value) in &wanted {
+        if present.get(name) != Some(value) {
+            fsetxattr(target, name.as_slice(), value, XattrFlags::empty())?;
+        }
+    }
+    let wanted = source.metadata()?;
     let access = |found: &Metadata| [found.uid(), found.gid(), found.mode()];
-    if access(&target.metadata()?) == access(wanted) {
+    if access(&target.metadata()?) == access(&wanted) {
         return Ok(());
     }
     fchown(target, Some(wanted.uid()), Some(wanted.gid()))?;
     target.set_permissions(wanted.permissions())
+}
+
+/// The ACLs and `user.*` attributes, by name. The others belong to the host.
+fn attributes(file: &File) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    // The kernel's limit for a list and for a value.
+    const MAX_BYTES: usize = 64 << 10;
+    let mut list = vec![0_u8; MAX_BYTES];
+    let length = match flistxattr(file, &mut list[..]) {
+        Err(Errno::OPNOTSUPP) => 0,
+        listed => listed?,
+    };
+    let mut all = BTreeMap::new();
+    for name in list[..length].split(|byte| *byte == 0) {
+        if !name.starts_with(b"user.") && !name.starts_with(b"system.posix_acl_") {
+            continue;
+        }
+        let mut value = vec![0_u8; MAX_BYTES];
+        let length = match fgetxattr(file, name, &mut value[..]) {
+            // The program has removed it since the listing.
+            Err(Errno::NODATA) => continue,
+            read => read?,
+        };
+        all.insert(name.to_vec(), value[..length].to_vec());
+    }
+    Ok(all)
 }
 
 fn remove(path: &Path) -> io::Result<()> {

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use swarm_disk::Space;
 use tracing::{info, warn};
 
-use super::{Log, may_be_split, mirror, plain_folders, report, split_path};
+use super::{Log, may_be_split, mirror, plain_folders, precopy, report, split_path};
 use crate::volumes::{Volume, links, size, store};
 use crate::{Error, Runtime};
 
@@ -86,8 +86,7 @@ impl Runtime {
     pub fn mount_log(&self, volume: &Volume) -> BoxFuture<'_, Result<(), Error>> {
         let volume = volume.clone();
         Box::pin(async move {
-            let found = volume.clone();
-            if !self.on_disk("find a log", move |dir| Ok(may_be_split(dir, &found))).await? {
+            if !self.has_split_log(&volume).await? {
                 return Ok(());
             }
             let held = self.hold_volumes([volume.name.clone()].into()).await?;
@@ -128,20 +127,24 @@ impl Runtime {
         }))
     }
 
-    /// Copies the changes of a volume's log into the pool, which shortens the next snapshot. Returns `false` if
-    /// it has no log outside the pool. Otherwise its snapshots need a freeze.
+    /// Whether the volume has a log outside the pool, or remains of one. Its snapshots then need a freeze.
+    ///
+    /// # Errors
+    ///
+    /// The disk doesn't answer.
+    pub fn has_split_log(&self, volume: &Volume) -> BoxFuture<'_, Result<bool, Error>> {
+        let volume = volume.clone();
+        Box::pin(self.on_disk("find a log", move |dir| Ok(may_be_split(dir, &volume))))
+    }
+
+    /// Copies the changes of a log outside the pool into the pool, which shortens the next snapshot.
     ///
     /// # Errors
     ///
     /// As [`Self::arrange_log`].
-    pub fn precopy_log(&self, volume: &Volume) -> BoxFuture<'_, Result<bool, Error>> {
+    pub fn precopy_log(&self, volume: &Volume) -> BoxFuture<'_, Result<(), Error>> {
         let volume = volume.clone();
-        Box::pin(self.on_disk("copy a log", move |dir| {
-            if !may_be_split(dir, &volume) {
-                return Ok(false);
-            }
-            Log::lock(dir, &volume)?.update_copy()
-        }))
+        Box::pin(self.on_disk("copy a log", move |dir| precopy(dir, &volume)))
     }
 
     /// Mounts all logs after the pool has appeared, for those who read volumes without starting a container.

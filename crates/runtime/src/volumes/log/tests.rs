@@ -129,6 +129,57 @@ fn each_snapshot_is_a_whole_read_only_volume() {
 
 #[test]
 #[ignore = "needs root"]
+fn snapshot_has_the_writes_before_it_is_taken_and_none_after() {
+    let rig = Rig::new();
+    rig.start(WAL);
+    let path = rig.pool.root().join("steps/data");
+
+    let prepared = rig.log().prepare_snapshot(&path).unwrap();
+    rig.sh("echo b >>db/wal/1");
+    let taken = prepared.take().unwrap();
+    rig.sh("echo c >>db/wal/1");
+    precopy(rig.dir.path(), &rig.volume).unwrap();
+    assert!(!path.join("db/wal/1").exists());
+    taken.complete().unwrap();
+
+    assert_eq!(sh(&path, "cat db/wal/1"), "a\nb\n");
+}
+
+#[test]
+fn renamed_file_is_read_again_only_if_it_was_also_written() {
+    let dir = tempfile::tempdir().unwrap();
+    sh(dir.path(), "mkdir log copy; echo a >log/1; echo a >log/2; sleep 3.1");
+    let [log, copy] = ["log", "copy"].map(|name| File::open(dir.path().join(name)).unwrap());
+    let token = rand::random();
+    mirror::update(token, &log, &copy).unwrap();
+
+    sh(dir.path(), "echo x >copy/1; mv log/1 log/3; mv log/2 log/4; echo b >log/4");
+    mirror::update_frozen(token, &log, &copy).unwrap();
+
+    assert_eq!(sh(dir.path(), "cd copy; ls; cat 3 4"), "3\n4\nx\nb\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn attributes_survive_a_split_a_snapshot_and_a_join() {
+    let rig = Rig::new();
+    let file = rig.volume.mountpoint.join("db/wal/1");
+    rustix::fs::setxattr(&file, "user.note", b"kept", rustix::fs::XattrFlags::empty()).unwrap();
+    let check = |file: &Path| {
+        let mut value = [0_u8; 4];
+        rustix::fs::getxattr(file, "user.note", &mut value[..]).unwrap();
+        assert_eq!(&value, b"kept");
+    };
+
+    rig.start(WAL);
+    check(&file);
+    check(&rig.snapshot("one").join("db/wal/1"));
+    rig.start("");
+    check(&file);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn missing_mount_leaves_no_log_and_is_made_again() {
     let rig = Rig::new();
     rig.start(WAL);
