@@ -15,7 +15,7 @@ use swarm_types::object::volume_image::{
 };
 
 use super::checkpoint::{self, TopFolder};
-use super::links;
+use super::{links, log};
 use crate::{Error, Runtime};
 
 const FILE: &str = "images.json";
@@ -222,7 +222,10 @@ impl Files {
 
     fn has_changed(&self, checkpoint: u64) -> bool {
         let before = self.top.filter(|(since, _)| *since <= checkpoint).map(|(_, top)| top);
-        checkpoint::has_changed(&self.data, checkpoint, before)
+        // Before the first start after a boot, the mount of a log outside the pool may be missing.
+        let Ok(logs) = log::plain_folders(&self.volume) else { return true };
+        logs.iter().any(|plain| checkpoint::has_changed(plain, checkpoint, None))
+            || checkpoint::has_changed(&self.data, checkpoint, before)
     }
 }
 

@@ -198,7 +198,7 @@ impl Log {
 
     /// Ends a split or join, and checks that the parts belong together. Returns `None` for a whole volume.
     fn settle(&self) -> io::Result<Option<Record>> {
-        let Some(mut record) = self.read()? else {
+        let Some(mut record) = read_record(&self.files)? else {
             return match plain_folders(&self.folder)?.first() {
                 Some(plain) => Err(damage(plain, "has lost its record in the pool")),
                 None if stamp::is_set(&self.files)? => {
@@ -294,15 +294,6 @@ impl Log {
 
     fn record_path(&self) -> PathBuf {
         self.files.with_file_name(RECORD)
-    }
-
-    fn read(&self) -> io::Result<Option<Record>> {
-        let path = self.record_path();
-        let bytes = match fs::read(&path) {
-            Err(absent) if absent.kind() == ErrorKind::NotFound => return Ok(None),
-            bytes => bytes?,
-        };
-        serde_json::from_slice(&bytes).map(Some).map_err(|_| damage(&path, "is damaged"))
     }
 
     fn write(&self, record: &Record) -> io::Result<()> {
@@ -403,9 +394,17 @@ pub(super) fn split_path(volume: &Volume) -> Option<String> {
     if !volume.is_pooled {
         return None;
     }
-    let bytes = fs::read(volume.mountpoint.with_file_name(RECORD)).ok()?;
-    let record: Record = serde_json::from_slice(&bytes).ok()?;
+    let record = read_record(&volume.mountpoint).ok()??;
     Some(record.path.to_string_lossy().into_owned())
+}
+
+fn read_record(files: &Path) -> io::Result<Option<Record>> {
+    let path = files.with_file_name(RECORD);
+    let bytes = match fs::read(&path) {
+        Err(absent) if absent.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => bytes?,
+    };
+    serde_json::from_slice(&bytes).map(Some).map_err(|_| damage(&path, "is damaged"))
 }
 
 /// The plain directories in a volume's folder. An intact volume has at most one.

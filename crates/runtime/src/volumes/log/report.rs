@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::fs::Dir;
 
-use super::{Log, damage_in, may_be_split, open_beneath, path_of};
+use super::{Log, damage_in, may_be_split, open_beneath, path_of, read_record};
 use crate::volumes::{Volume, store};
 use crate::{Error, Runtime};
 
@@ -83,7 +83,7 @@ fn names(folder: &File) -> io::Result<impl Iterator<Item = String> + use<>> {
 impl Log {
     /// Changes nothing: a split or join that was cut off is left to the next start.
     fn check_parts(&self) -> io::Result<()> {
-        if self.read()?.is_some_and(|record| record.is_changing) {
+        if read_record(&self.files)?.is_some_and(|record| record.is_changing) {
             return Ok(());
         }
         match self.settle()? {
