@@ -9,7 +9,7 @@ use super::Rig;
 use super::operations::assert_has;
 
 fn report(rig: &mut Rig, edit: impl FnOnce(&mut ReportedVolume)) {
-    rig.edit_disk(0, |disk| edit(disk.get_mut("pg").unwrap()));
+    rig.edit_disk(0, |disk| edit(disk.get_mut("pg").expect("the volume")));
 }
 
 /// The keys of the problems of the log.
