@@ -72,10 +72,17 @@ class Stack:
     def compose_file(self):
         settings = f"image: {self.name}:{self.release}\nrestart: unless-stopped\n{self.server['compose']}"
         text = f"services:\n  {self.service}:\n{textwrap.indent(settings, '    ')}volumes:\n"
-        options = json.dumps({"labels": self.volume_labels}) if self.volume_labels else ""
         for volume in re.findall(r'"(\w+):/', self.server["compose"]):
+            labels = dict(self.volume_labels)
+            if volume == "data" and self.has_log_outside():
+                labels["swarm.volume.log"] = self.server["log"]
+            options = json.dumps({"labels": labels}) if labels else ""
             text += f"  {volume}: {options}\n"
         return text
+
+    def has_log_outside(self):
+        """The label comes with the first one that puts the volume into the pool."""
+        return "log" in self.server and bool(self.volume_labels)
 
     def has_anonymous_volume(self):
         return any(f':{path}"' not in self.server["compose"] for path in self.server["image"].get("volumes", []))
@@ -104,6 +111,10 @@ class Stack:
 
         [self.task] = wait_for("a new task", self.running_tasks, is_replaced, seconds=PATIENCE, pause=1)
         require(self.task.node == node, f"the new task runs on {self.task.node} instead of {node}")
+        # A fork drops the labels of its volumes.
+        if self.has_log_outside() and self.project == self.name:
+            log = re.search(r'"data:([^"]+)"', self.server["compose"])[1] + "/" + self.server["log"]
+            require(f" {log} " in self.shell("cat /proc/mounts"), f"the new task of {self.project} has {log} in the pool")
 
     def require_same_task(self):
         tasks = self.running_tasks()
