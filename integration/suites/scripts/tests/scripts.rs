@@ -130,6 +130,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
+    fn bench_pool() {
+        exec("scripts/bench", &["pool", "--smoke"]);
+    }
+
+    #[test]
     #[ignore = "needs root, to switch to another user"]
     fn cargo_test() {
         exec("integration/suites/cargo/test", &[]);

@@ -47,13 +47,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     drop(small);
 
     let large = Rig::new(settings.large_megabytes)?;
-    let plain = commit_rates(&large, "plain", &settings)?;
     convert_and_age(&large, "large", &settings)?;
-    large.set_interval(settings.seconds)?;
-    let pooled = commit_rates(&large, "pool", &settings)?;
-    figure("standby_commit_price_1_client", 1e3 / pooled[0] - 1e3 / plain[0], "ms");
-    figure("standby_pool_to_plain_1_client", pooled[0] / plain[0], "x");
-    figure("standby_pool_to_plain_8_clients", pooled[1] / plain[1], "x");
     figure(
         "standby_round_cpu_large_to_small",
         rounds(&large, "large", &settings)? / small_cpu,
@@ -85,19 +79,6 @@ fn convert_and_age(rig: &Rig, size: &str, settings: &Settings) -> Outcome {
     let rounds = rig.sender.sent().len();
     note(format_args!("standby: aged by {transactions:.0} transactions in {rounds} rounds"));
     Ok(())
-}
-
-/// Transactions per second with 1 client and with 8.
-fn commit_rates(rig: &Rig, place: &str, settings: &Settings) -> Result<[f64; 2]> {
-    let measure = |clients: u32| -> Result<f64> {
-        rig.checkpoint()?;
-        let options = format!("--client {clients} --time {}", settings.seconds);
-        let mut rates: Vec<_> =
-            (0..settings.runs).map(|_| rig.pgbench(&options)).collect::<Result<_>>()?;
-        spread(&format!("standby_{place}_commits_{clients}_clients"), &mut rates, "1/s");
-        Ok(median(&mut rates))
-    };
-    Ok([measure(1)?, measure(8)?])
 }
 
 /// Measures single rounds after equal changes, and returns their CPU time. That is the whole machine's,
