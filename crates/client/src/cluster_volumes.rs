@@ -47,6 +47,8 @@ pub struct ClusterVolume {
     pub history_fault: Option<ProtectionFault>,
     /// It is due to move into its node's pool or out of it, or is moving there.
     pub needs_conversion: bool,
+    /// Its log label has changed, and the leader has yet to stop its tasks for that.
+    pub log_awaits_stop: bool,
     /// One for each path at which its services keep data that an export of it lacks.
     pub export_warnings: Vec<String>,
 }
@@ -127,6 +129,7 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             problem: it.problem.map(field::fault),
             services: it.services,
             needs_conversion: it.needs_conversion,
+            log_awaits_stop: it.log_awaits_stop,
             export_warnings: it.export_warnings,
             history: it.history_ns.map(Duration::from_nanos),
             history_fault: it.history_fault.map(field::fault),

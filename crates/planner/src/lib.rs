@@ -159,7 +159,7 @@ pub use volumes::history_status::{HistoryStatus, history_statuses};
 pub use volumes::members::{check_per_node, check_reset};
 pub use volumes::operations::auto_failover::delay_failovers;
 pub use volumes::operations::refusal::OperationRefusal;
-pub use volumes::pool::{departures, pending_conversions};
+pub use volumes::pool::{departures, log_awaits_stop, pending_conversions};
 pub use volumes::recovery::lost_with;
 pub use volumes::refusal::{VolumeRefusal, WriterRefusal};
 pub use volumes::{

@@ -79,6 +79,7 @@ fn tracked(name: &str, stack: &str, service: &str) -> ClusterVolume {
         history: None,
         history_fault: None,
         needs_conversion: false,
+        log_awaits_stop: false,
         export_warnings: Vec::new(),
         volume,
         state: VolumeState::Ready,

@@ -3,9 +3,9 @@
 
 use swarm_planner::{
     HistoryStatus, VolumeState, VolumeStatus, check_disruption, check_orphaned_writer,
-    check_per_node, check_reset, check_volume_writers, history_statuses, lost_with,
-    missing_repository, obsolete_copies, pending_conversions, scope_change, tied_services,
-    volume_statuses,
+    check_per_node, check_reset, check_volume_writers, history_statuses, log_awaits_stop,
+    lost_with, missing_repository, obsolete_copies, pending_conversions, scope_change,
+    tied_services, volume_statuses,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -32,7 +32,12 @@ impl Control {
         let volumes = Vec::from_iter(statuses.map(|status| {
             let history = histories.get(&status.volume.id);
             let needs_conversion = conversions.contains_key(&status.volume.id);
-            v1::ListedVolume { needs_conversion, ..listed(&view.snapshot, status, history, clock) }
+            let log_awaits_stop = log_awaits_stop(&view.snapshot, &status.volume);
+            v1::ListedVolume {
+                needs_conversion,
+                log_awaits_stop,
+                ..listed(&view.snapshot, status, history, clock)
+            }
         }));
         Ok(v1::ListVolumesResponse { volumes, applied_index: view.index(), age_ms: view.age_ms })
     }

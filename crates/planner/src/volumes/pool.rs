@@ -133,7 +133,8 @@ pub fn departures(before: &Snapshot, after: &Snapshot) -> Vec<String> {
 }
 
 /// True if the log is not where the label wants it, and a task on the volume is from before that label.
-pub(crate) fn log_awaits_stop(view: &Snapshot, volume: &Volume) -> bool {
+#[must_use]
+pub fn log_awaits_stop(view: &Snapshot, volume: &Volume) -> bool {
     let wanted = &volume.policy().log;
     if !reported(view, volume).is_some_and(|copy| copy.is_pooled && copy.log != *wanted) {
         return false;

@@ -115,6 +115,7 @@ pub(crate) mod tests {
             history: None,
             history_fault: None,
             needs_conversion: false,
+            log_awaits_stop: false,
             export_warnings: Vec::new(),
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }

@@ -311,6 +311,7 @@ fn pooled_cluster() -> Cluster {
         history: None,
         history_fault: None,
         needs_conversion: false,
+        log_awaits_stop: false,
         export_warnings: Vec::new(),
     };
     let node_indexes = [(nodes[0].id, 0), (nodes[1].id, 1)].into();

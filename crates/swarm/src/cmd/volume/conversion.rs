@@ -1,7 +1,8 @@
 //! Waits for the conversions that a change of labels causes, and then for their services.
 //!
 //! The leader starts a conversion only after the release, and it stops the services once more. A command that
-//! returned before that would report a success that nobody has checked.
+//! returned before that would report a success that nobody has checked. The same goes for the stop in which a
+//! log moves.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -77,6 +78,20 @@ impl Cause<'_> {
         })
     }
 
+    /// Whether the command has changed the log label of a volume with data.
+    fn moves_log(&self, it: &ClusterVolume) -> bool {
+        let is_subject = match self.subject {
+            Subject::Services(names) => it.services.iter().any(|service| names.contains(service)),
+            Subject::Labels(name) => it.volume.name() == name,
+        };
+        let Some(old) = self.before.iter().find(|old| old.volume.id == it.volume.id) else {
+            return false;
+        };
+        is_subject
+            && old.volume.copy.has_data()
+            && old.volume.policy().log != it.volume.policy().log
+    }
+
     fn node_of(&self, volume: &str) -> Option<NodeId> {
         self.before.iter().find(|it| it.volume.name() == volume)?.node
     }
@@ -108,7 +123,11 @@ pub(crate) async fn follow(
     const CONTINUES: &str = "any conversion of a volume continues: see `swarm volume ls`";
     let work = async {
         let volumes = await_end(cause, client, out).await?;
-        await_services(cause, &volumes, client, out).await
+        await_services(cause, &volumes, client, out).await?;
+        for volume in volumes.iter().filter(|volume| cause.moves_log(volume)) {
+            await_log(volume.volume.name(), client, out).await?;
+        }
+        anyhow::Ok(())
     };
     tokio::select! {
         biased;
@@ -159,6 +178,28 @@ async fn await_end(
         meter.show(lines, out);
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits until the leader has stopped the volume's tasks for its log, and they run again.
+async fn await_log(name: &str, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let started = Instant::now();
+    loop {
+        let volumes = client.poll_volumes().await?;
+        let volume = volumes.iter().find(|volume| volume.volume.name() == name);
+        let Some(volume) = volume.filter(|volume| volume.log_awaits_stop) else { break };
+        if volume.problem.is_some() || started.elapsed() > START_TIMEOUT {
+            out.warn(format_args!(
+                "the log of volume {name} has not moved yet, so its services will still stop once"
+            ));
+            return Ok(());
+        }
+        out.progress(vec![format!(
+            "log of volume {name}: waiting until its services have settled"
+        )]);
+        sleep(POLL_INTERVAL).await;
+    }
+    let replaced = switch::wait_for_replacement(client, name, out).await;
+    replaced.with_context(|| format!("a service fails since the log of volume {name} has moved"))
 }
 
 fn failure(name: &str, fault: &OperationFault) -> String {

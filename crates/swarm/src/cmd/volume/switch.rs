@@ -49,7 +49,8 @@ impl Wait {
     }
 }
 
-async fn wait_for_replacement(
+/// Waits until the volume's stopping tasks have ended, and its services run again.
+pub(super) async fn wait_for_replacement(
     client: &Client,
     name: &str,
     out: &mut Printer,
