@@ -272,6 +272,14 @@ impl Hosts {
         listed.lines().filter_map(|it| it.strip_prefix("per-node:")).map(String::from).collect()
     }
 
+    /// Whether the node of a volume has its log outside the pool.
+    pub(crate) fn is_split(&self, volume: &str) -> bool {
+        let node = self.admin(&format!("volume inspect --format {{{{.Cluster.Node}}}} {volume}"));
+        let folder = self.cluster.volume_dir(node.stdout.trim()).join(volume);
+        let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        entries.any(|it| it.file_name().to_string_lossy().starts_with("log."))
+    }
+
     /// The witnesses of a stack that serve on nodes without a fault.
     pub(crate) fn serving(&self, stack: &str) -> Vec<Witness> {
         let is_faulty = |host| self.faulty.iter().any(|it| self.addresses[it] == host);

@@ -104,11 +104,11 @@ impl Operator {
         if user.goes_back {
             user.actions = UNDO_ACTIONS.into();
             user.deploy = DEPLOYS[..4].choose(&mut self.random).unwrap();
-            self.act(&mut user, "set db history=true; {deploy}");
+            self.act(&mut user, "set db history=true log={|true|true}; {deploy}");
             return user;
         }
         for start in [
-            "set db history=true",
+            "set db history=true log={|true}",
             "{on-host}set db mount=./files",
             "{on-host}set web build={copy|bind}",
             "set {service} registry={public|private}",

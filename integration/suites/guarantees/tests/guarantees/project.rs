@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::images;
 
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 26] = [
+const DEFAULTS: [(&str, &str); 27] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -25,6 +25,7 @@ const DEFAULTS: [(&str, &str); 26] = [
     ("volume", ""),
     ("shared", ""),
     ("history", ""),
+    ("log", ""),
     ("port", ""),
     ("attempts", ""),
     ("check", ""),
@@ -192,6 +193,13 @@ impl Project {
         !self.is_external(store) && self.writers(store).any(|it| it["shared"] == "true")
     }
 
+    /// The folder that the files keep outside the pool, in each of their volumes.
+    pub(crate) fn log(&self) -> Option<&'static str> {
+        let mut services = self.services.values();
+        let service = services.find(|it| it["log"] == "true" && it["history"] == "true")?;
+        Some(if service["image"].starts_with("postgres:") { "pg/pg_wal" } else { "log" })
+    }
+
     pub(crate) fn port(&self, service: &str) -> Option<u16> {
         let port: u16 = self.services[service]["port"].parse().ok()?;
         let prefix = if self.is_staging() { STAGING_PORT_PREFIX } else { "" };
@@ -241,6 +249,9 @@ impl Project {
         let mut json = json!({"labels": {"swarm.volume.max-pause": "30s"}});
         if self.services.values().any(|it| it["history"] == "true") {
             json["labels"]["swarm.volume.history"] = json!(format!("{}s", HISTORY.as_secs()));
+        }
+        if let Some(log) = self.log() {
+            json["labels"]["swarm.volume.log"] = json!(log);
         }
         if self.shares(&store) {
             json["labels"]["swarm.volume.shared"] = json!("true");

@@ -58,6 +58,11 @@ pub(crate) enum StackAction {
     AwaitAlert,
     /// Waits until this volume has a standby copy.
     AwaitStandby(String),
+    /// The log of this volume must be outside the pool, or must not.
+    ExpectLog {
+        volume: String,
+        is_split: bool,
+    },
     /// The tag of this service's image gets another build.
     MoveTag(String),
     /// The registry refuses the user's login, and those that the cluster has stored for her.
@@ -253,6 +258,9 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
         ["free", service] => StackAction::Free(service.into()),
         ["mark"] => StackAction::Mark,
         ["await-standby", volume] => StackAction::AwaitStandby(volume.into()),
+        ["expect-log", volume, place @ ("outside" | "inside")] => {
+            StackAction::ExpectLog { volume: volume.into(), is_split: place == "outside" }
+        }
         ["move-tag", service] => StackAction::MoveTag(service.into()),
         ["expire-login"] => StackAction::ExpireLogin,
         ["log-in"] => StackAction::LogIn,

@@ -210,6 +210,16 @@ impl Stack {
         labeled.map(Command::object).filter(|it| !is_pooled(*it)).collect()
     }
 
+    /// Whether the volume's log label has changed in a deploy that didn't wait, and its stop is still to come.
+    fn awaits_log(&self, hosts: &Hosts, volume: &str) -> bool {
+        let deploys =
+            Vec::from_iter(self.events.iter().filter(|it| it.is_deploy() && !it.is_refused));
+        let last_change = deploys.windows(2).rfind(|it| it[0].project.log() != it[1].project.log());
+        let Some(&[_, change]) = last_change else { return false };
+        let has_waited = change.has_succeeded() && change.command.has("swarm");
+        !has_waited && hosts.is_split(volume) != change.project.log().is_some()
+    }
+
     pub(crate) fn act(&mut self, hosts: &Hosts, action: &StackAction) -> Verdict {
         match action {
             StackAction::Edit(edit) => self.project.edit(edit),
@@ -250,6 +260,12 @@ impl Stack {
                 let _ = within(FIRST_STANDBY, || {
                     hosts.admin(&line).stdout.contains(".standby-").then_some(()).ok_or(())
                 });
+            }
+            StackAction::ExpectLog { volume, is_split } => {
+                let is_in_place = within(FIRST_STANDBY, || {
+                    (hosts.is_split(volume) == *is_split).then_some(()).ok_or(())
+                });
+                is_in_place.map_err(|()| Violation::new("script/log-not-moved", volume))?;
             }
             StackAction::MoveTag(service) => {
                 hosts.registry.iter().for_each(|it| it.move_tag(&self.project, service));
@@ -344,6 +360,8 @@ impl Stack {
                     it.release.mode.is_healthy()
                         && event.project.services.contains_key(&it.release.service)
                         && !unconverted.contains(&it.release.store.as_str())
+                        && (it.release.store.is_empty()
+                            || !self.awaits_log(hosts, &it.release.store))
                 });
                 self.undisturbed = healthy.map(|it| it.id).collect();
             }

@@ -8,7 +8,9 @@ use std::process::Command;
 use guarantees::{Found, Rows};
 use nix::fcntl::{Flock, FlockArg};
 
-const ROWS: &str = "/data/rows";
+/// The only place that has the rows of a file, so that a stale or missing log loses them.
+const LOG: &str = "/data/log";
+const ROWS: &str = "/data/log/rows";
 const IMAGE: &str = "/data/image";
 /// Has a file for each witness, named by its id and locked while that witness runs.
 const WRITERS: &str = "/data/writers";
@@ -28,6 +30,7 @@ impl Store {
     /// Reads the store, and marks it as written by this image.
     pub(crate) fn open(id: usize, image: u32) -> io::Result<(Self, Found)> {
         fs::create_dir_all(WRITERS)?;
+        fs::create_dir_all(LOG)?;
         let own = File::create(format!("{WRITERS}/{id}"))?;
         let lock = Flock::lock(own, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
         // After taking the lock, so that one of two simultaneous writers sees the other.
