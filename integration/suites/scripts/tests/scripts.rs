@@ -220,6 +220,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
+    fn volume_log() {
+        exec("integration/suites/volume-log/test", &[]);
+    }
+
+    #[test]
     #[ignore = "needs root and Traefik"]
     fn tutorial() {
         exec("integration/suites/tutorial/test", &[]);
