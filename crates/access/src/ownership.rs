@@ -14,7 +14,9 @@ use swarm_types::host_access::service_host_access;
 use swarm_types::names::{has_better_claim, has_stack_prefix};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_names::{PLACEHOLDER, SLOT, derived_prefix, original, overlap};
+use swarm_types::volume_names::{
+    PLACEHOLDER, SLOT, derived_prefix, folder_copy_prefix, original, overlap,
+};
 use swarm_types::{Object, ObjectId, Principal, Role, VolumeId};
 
 use crate::denied::{ADMIN, Grant};
@@ -232,6 +234,13 @@ impl<'a> Ownership<'a> {
         for volume in self.state.volumes_with_prefix(prefix).filter(|it| overlap(source, it.name()))
         {
             check_owner(self.caller, "volume", volume.name(), &volume.stack)?;
+            // Only admins can read the original, because its service has host access.
+            if volume.annotations.fields.fork.is_some()
+                && volume.name().starts_with(&folder_copy_prefix(&volume.stack))
+            {
+                let action = format!("use volume {}, a copy of a host folder", volume.name());
+                return Err(self.caller.deny(action, ADMIN));
+            }
         }
         if is_new && self.state.volume_by_name(source).is_none() {
             self.check_name("volume", source, stack)?;

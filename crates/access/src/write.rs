@@ -192,6 +192,9 @@ fn check_restore(own: &Ownership<'_>, volume: &Volume) -> Result<(), Denied> {
         return Ok(());
     };
     let source = &restore.source.volume;
+    if restore.source.kind == SourceKind::Folder {
+        return Err(own.caller.deny(format!("copy the host folder {source}"), ADMIN));
+    }
     check_owner(own.caller, "volume", source, &restore.owner)?;
     if own.state.volume_by_name(source).is_some() {
         own.check_volume_data(source)

@@ -11,7 +11,6 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::{NodeId, OperationId, RequestId, VolumeId};
 use tokio::time::Instant;
-use tonic::Status;
 
 use crate::retry::{call, read};
 use crate::services::request_id;
@@ -220,33 +219,6 @@ impl Client {
             let id = field::id(&answer.operation, "operation");
             let id = id.map_err(|error| self.unreadable(error))?;
             Ok(StartedOperation { id, warnings: answer.warnings })
-        })
-    }
-
-    /// Takes a restore point of a stack's volumes with history, and waits for it. Its snapshots have the
-    /// operation's id.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::Refused`] says why it could not start, or has failed.
-    pub fn snapshot_stack<'a>(
-        &'a self,
-        stack: &'a str,
-    ) -> BoxFuture<'a, Result<StartedOperation, ClientError>> {
-        Box::pin(async move {
-            let failed = |why: &str| {
-                let message = format!("cannot take a restore point of stack {stack}: {why}");
-                ClientError::Refused(Box::new(Status::failed_precondition(message)))
-            };
-            let wanted = VolumeOperation::of_stack(OperationKind::Snapshot, stack);
-            let mut started = self.start_volume_operation(&wanted).await?;
-            let ended = self.follow_volume_operation(started.id, |_| {}).await?;
-            let outcome = ended.ok_or_else(|| failed("its result is unknown; try again"))?.outcome;
-            if let Some(fault) = outcome.fault {
-                return Err(failed(&fault.with_advice()));
-            }
-            started.warnings.extend(outcome.warnings.iter().map(|it| it.with_advice()));
-            Ok(started)
         })
     }
 

@@ -33,10 +33,25 @@ impl Fork {
 pub struct ForkRequest {
     /// What to record.
     pub fork: Fork,
-    /// The states of the source's volumes to copy.
+    /// The saved states of the source's volumes to copy. Empty stands for the source's current data: the
+    /// managers then choose what to copy, and set the two fields below.
     pub states: Vec<RestoreSource>,
     /// The time of the newest state. The source's secrets of that time fit the data.
     pub taken_at: Timestamp,
     /// The source's release at that time, whose images fit the data.
     pub revision: Option<StackRevision>,
+}
+
+impl ForkRequest {
+    /// A request for the data that the source has when the deploy is written.
+    #[must_use]
+    pub fn of_current_data(fork: Fork) -> Self {
+        Self { fork, states: Vec::new(), taken_at: Timestamp::default(), revision: None }
+    }
+
+    /// Whether it asks for the current data, as opposed to saved states.
+    #[must_use]
+    pub const fn wants_current_data(&self) -> bool {
+        self.states.is_empty()
+    }
 }

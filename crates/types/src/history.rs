@@ -39,7 +39,7 @@ pub enum SnapshotReason {
     Periodic,
     /// A migration or a new image was about to start.
     Release,
-    /// A user asked for it, such as for a fork.
+    /// A user asked for it.
     Manual,
     /// A restore set this state aside.
     Replaced,
@@ -68,14 +68,14 @@ pub struct HistoryPolicy {
     pub revision: Option<StackRevision>,
 }
 
-/// The saved state from which a restore makes a new copy.
+/// The state from which a restore makes a new copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoreSource {
-    /// Name of the volume that was saved.
+    /// Name of the volume that was saved, or the path of a host folder.
     pub volume: String,
     /// Where the state is kept.
     pub kind: SourceKind,
-    /// Id of the snapshot, the old copy or the backup.
+    /// Id of the snapshot, the copy or the backup; empty for a host folder.
     pub id: String,
     /// The node that has the state, and gets the copy. Any node can read a backup, so `None` then means
     /// the volume's node.
@@ -84,11 +84,24 @@ pub struct RestoreSource {
     pub taken_at: Option<Timestamp>,
 }
 
-/// Where an earlier state of a volume is kept.
+/// Where the state that a restore reads is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SourceKind {
     /// On a node: in a [`HistorySnapshot`], or in an old copy, which may become one under the same id.
     Local,
     /// In the backup repository.
     Backup,
+    /// In the volume's current copy.
+    Current,
+    /// In a host folder.
+    Folder,
+}
+
+impl SourceKind {
+    /// Whether tasks may be writing to it, so that the node freezes them for the copy. Only the managers
+    /// choose such a source, and only for a new fork.
+    #[must_use]
+    pub const fn is_live(self) -> bool {
+        matches!(self, Self::Current | Self::Folder)
+    }
 }

@@ -36,10 +36,26 @@ pub fn anonymous_prefix(service: &str, slot: u64) -> String {
 /// letters, digits and `/`, a hash keeps the names of different paths apart.
 #[must_use]
 pub fn anonymous_name(service: &str, slot: u64, path: &str) -> String {
+    name_for_path(anonymous_prefix(service, slot), path)
+}
+
+/// The start of the names of a fork's copies of host folders.
+#[must_use]
+pub fn folder_copy_prefix(fork: &str) -> String {
+    format!("{fork}_host-folder.")
+}
+
+/// The volume with a fork's copy of a host folder, such as `trial_host-folder.srv-shop-data`.
+#[must_use]
+pub fn folder_copy_name(fork: &str, path: &str) -> String {
+    name_for_path(folder_copy_prefix(fork), path)
+}
+
+fn name_for_path(prefix: String, path: &str) -> String {
     let path = path.trim_matches('/');
     let letter = |it: char| if it.is_ascii_alphanumeric() { it } else { '-' };
     let readable: String = path.chars().take(MAX_PATH_IN_NAME).map(letter).collect();
-    let name = anonymous_prefix(service, slot) + &readable;
+    let name = prefix + &readable;
     if readable.replace('-', "/") == path {
         return name;
     }

@@ -241,6 +241,7 @@ fn a_restore_creates_and_reads_only_the_deployers_volumes() {
             owner: owner.to_owned(),
             old_copy: None,
             needs_pool: false,
+            max_pause: None,
             stack: None,
         });
         let operation = objects::operation(OperationKind::Restore, id());

@@ -1,6 +1,7 @@
 //! The containers that mount some volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use swarm_runtime::{Error, Runtime, Status};
 use swarm_transfer::Writers;
@@ -20,13 +21,19 @@ pub(super) struct Mounters {
 }
 
 impl Mounters {
+    /// An absolute path among the `volumes` stands for that host folder, of which only the writers count.
     pub(super) async fn of(runtime: &Runtime, volumes: Vec<String>) -> Result<Self, CopyFailure> {
         let starts = volumes.iter().map(|it| (it.clone(), runtime.volume_starts(it))).collect();
         let mut users = runtime.volume_users().await?;
         let mut containers = BTreeMap::new();
         let mut mounts = BTreeMap::<String, BTreeSet<String>>::new();
         for name in &volumes {
-            for id in users.remove(name).into_iter().flatten() {
+            let ids = if name.starts_with('/') {
+                runtime.folder_writers(Path::new(name)).await?
+            } else {
+                users.remove(name).unwrap_or_default()
+            };
+            for id in ids {
                 mounts.entry(id).or_default().insert(name.clone());
             }
         }

@@ -93,7 +93,7 @@ fn rewrite_for_fork(
         Submission::CreateService(_, spec) | Submission::UpdateService(_, _, spec) => {
             rewrite_service(cx.view, spec)
         }
-        Submission::Deploy(stack, ..) => rewrite_stack(cx.view, cx.caller, stack),
+        Submission::Deploy(stack, ..) => rewrite_stack(cx.view, cx.caller, stack, cx.now),
         _ => Ok(Notices::default()),
     }
 }

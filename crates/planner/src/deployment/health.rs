@@ -21,6 +21,7 @@ use crate::facts::slots::eligibility::no_suitable_node;
 use crate::facts::slots::granted::Drain;
 use crate::facts::slots::{ServiceSlots, Slot, serves};
 use crate::facts::timing::is_over;
+use crate::fork;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
@@ -116,6 +117,9 @@ impl<'v> Health<'v> {
             return Verdict::Healthy;
         }
         if let Some(fault) = cut_short(self.service) {
+            return Verdict::Failed(fault);
+        }
+        if let Some(fault) = fork::copies::failure(self.view, self.service) {
             return Verdict::Failed(fault);
         }
         // A node refuses to start the image on a volume that another image has changed, until a user chooses

@@ -4,22 +4,26 @@ use std::collections::BTreeMap;
 
 use swarm_access::Caller;
 use swarm_state::Snapshot;
+use swarm_types::fault::RolloutFault;
 use swarm_types::fork::ForkRequest;
 use swarm_types::labels::Kind;
-use swarm_types::object::volume::is_volume_name;
+use swarm_types::object::volume::{CurrentCopy, is_volume_name};
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::SHARED_LABEL;
-use swarm_types::{ClusterTime, IdSource, Volume, VolumeId};
+use swarm_types::{ClusterTime, IdSource, Service, Volume, VolumeId};
 
+use super::current;
 use super::names::Names;
 use super::refusal::ForkRefusal;
+use crate::facts::mounts::Mounter;
 use crate::facts::size_limits;
 use crate::volumes::VolumeDecision;
 use crate::volumes::creation::blank_volume;
 use crate::volumes::operations::refusal::OperationRefusal;
 use crate::volumes::operations::restore::{RestoreRequest, start_restore};
 
-/// Checks that `stack` can become a fork, and returns the names of its copied volumes.
+/// Checks that `stack` can become a fork, and returns the names of the copies that it can get.
 pub(super) fn check(
     view: &Snapshot,
     stack: &str,
@@ -42,20 +46,29 @@ pub(super) fn check(
             is_fork: view.fork_of(stack).is_some(),
         });
     }
-    size_limits::check_count("", request.states.len()).map_err(ForkRefusal::TooManyVolumes)?;
-    if request.states.is_empty() {
+    if request.states.iter().any(|state| state.kind.is_live() || state.volume.starts_with('/')) {
+        return Err(ForkRefusal::LiveState);
+    }
+    let originals = if request.wants_current_data() {
+        current::originals(view, source)
+    } else {
+        Vec::from_iter(request.states.iter().map(|state| state.volume.clone()))
+    };
+    size_limits::check_count("", originals.len()).map_err(ForkRefusal::TooManyVolumes)?;
+    // A stack without data can be forked too, but a mistyped name must not give an empty fork.
+    if originals.is_empty() && view.services_in(source).next().is_none() {
         return Err(ForkRefusal::NoData { origin: source.to_owned() });
     }
     let names = Names { fork: stack, source };
     let mut copies = Vec::new();
-    for state in &request.states {
-        let name = names.in_fork(&state.volume);
+    for original in originals {
+        let name = names.of_copy(&original);
         // Another copy of this fork, a volume of the cluster or a local volume on a node may have the name.
         let is_taken = copies.contains(&name)
             || view.volume_by_name(&name).is_some()
             || view.nodes_reporting(&name).next().is_some();
         if is_taken || !is_volume_name(&name) {
-            return Err(ForkRefusal::CopyName { volume: state.volume.to_owned(), name });
+            return Err(ForkRefusal::CopyName { volume: original, name });
         }
         copies.push(name);
     }
@@ -77,7 +90,7 @@ fn first_object(view: &Snapshot, stack: &str) -> Option<String> {
 
 /// Starts the copies. `view` already has the fork's services.
 ///
-/// Volumes that no service mounts yet are copied too, so that a later deploy finds data of the same time.
+/// Saved states that no service mounts yet are copied too, so that a later deploy finds data of the same time.
 pub(crate) fn start(
     view: &Snapshot,
     stack: &str,
@@ -86,10 +99,15 @@ pub(crate) fn start(
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<VolumeDecision, OperationRefusal> {
+    let (states, warnings) = if request.wants_current_data() {
+        current::choose(view, Names { fork: stack, source: &request.fork.source })?
+    } else {
+        (request.states.clone(), Vec::new())
+    };
     let mut copies = Vec::new();
-    for state in &request.states {
+    for state in states {
         let volume = new_volume(view, ids.draw(), stack, request, &state.volume);
-        copies.push((volume, state.clone()));
+        copies.push((volume, state));
     }
     let restore = RestoreRequest {
         id: ids.draw(),
@@ -99,10 +117,12 @@ pub(crate) fn start(
         by_deployer: !caller.is_admin(),
         stack: None,
     };
-    start_restore(view, &restore, &copies, now)
+    let mut decision = start_restore(view, &restore, &copies, now)?;
+    decision.warnings.extend(warnings);
+    Ok(decision)
 }
 
-/// The fork's volume for the copy of the volume `original_name`.
+/// The fork's volume for the copy of the volume or host folder `original_name`.
 fn new_volume(
     view: &Snapshot,
     id: VolumeId,
@@ -110,7 +130,7 @@ fn new_volume(
     request: &ForkRequest,
     original_name: &str,
 ) -> Volume {
-    let name = Names { fork: stack, source: &request.fork.source }.in_fork(original_name);
+    let name = Names { fork: stack, source: &request.fork.source }.of_copy(original_name);
     // The original may have been removed since its snapshot. The copy then gets the defaults.
     let original = view.volume_by_name(original_name);
     let mut labels = BTreeMap::new();
@@ -124,4 +144,37 @@ fn new_volume(
         anonymous_path: original.map(|it| it.anonymous_path.clone()).unwrap_or_default(),
         ..blank_volume(id, Annotations::of(Kind::Volume, name, labels), stack)
     }
+}
+
+/// Whether the service mounts a volume whose copy is still being made.
+pub(crate) fn is_awaited_by(view: &Snapshot, service: &Service) -> bool {
+    unfilled(view, service).iter().any(|volume| volume.operation().is_some())
+}
+
+/// Why a volume of the service got no copy; `None` if none has failed. The service can then never start.
+pub(crate) fn failure(view: &Snapshot, service: &Service) -> Option<RolloutFault> {
+    let mut idle =
+        unfilled(view, service).into_iter().filter(|volume| volume.operation().is_none());
+    let cause =
+        idle.find_map(|volume| volume.activity.outcome(OperationKind::Restore)?.fault.clone())?;
+    let stack = service.spec.annotations.stack().to_owned();
+    Some(RolloutFault::ForkCopyFailed { stack, cause: Box::new(cause) })
+}
+
+/// The volumes that a fork's service mounts, and that should have a copy but have none yet.
+fn unfilled<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Volume> {
+    let annotations = &service.spec.annotations;
+    let mut volumes: Vec<&Volume> = Vec::new();
+    if annotations.fields.fork.is_none() {
+        return volumes;
+    }
+    let mounter = Mounter::of_service(service);
+    for volume in view.volumes_with_prefix(annotations.stack()) {
+        let lacks_copy =
+            volume.annotations.fields.fork.is_some() && volume.copy == CurrentCopy::Initial;
+        if lacks_copy && mounter.has_volume(view, volume.name(), volume.slot) {
+            volumes.push(volume);
+        }
+    }
+    volumes
 }

@@ -1,9 +1,11 @@
 //! Rewrites submitted specs for a fork. It runs before labels become fields, and is idempotent.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use swarm_access::Caller;
 use swarm_state::Snapshot;
+use swarm_types::ClusterTime;
 use swarm_types::compose_labels::CONTAINER_NAME;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::fork::{Fork, SOURCE_LABEL};
@@ -13,7 +15,7 @@ use swarm_types::object::volume::is_copy_option;
 use swarm_types::route;
 use swarm_types::schedule::SCHEDULE_LABEL;
 use swarm_types::spec::NAMESPACE_LABEL;
-use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{StackNetwork, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
@@ -21,9 +23,10 @@ use swarm_types::volume_names::{PLACEHOLDER, SLOT};
 
 use super::names::Names;
 use super::refusal::ForkRefusal;
-use super::{copies, payloads};
+use super::{copies, current, payloads};
 use crate::facts::isolation::may_name;
 use crate::facts::mounts::is_unmanaged;
+use crate::volumes::history::stack_revision;
 
 /// Proxies that read these labels from the Docker API would give the fork the source's host names.
 const PROXY_LABEL_PREFIXES: [&str; 2] = ["traefik.", "caddy"];
@@ -36,7 +39,15 @@ pub(crate) fn rewrite_stack(
     view: &Snapshot,
     caller: &Caller,
     stack: &mut StackSpec,
+    now: ClusterTime,
 ) -> Result<Notices, ForkRefusal> {
+    // The current data belongs to the source's current secrets and images.
+    if let Some(request) = &mut stack.data_from
+        && request.wants_current_data()
+    {
+        request.taken_at = now.latest_wall();
+        request.revision = stack_revision(view, &request.fork.source);
+    }
     let requested = stack.data_from.as_ref().map(|it| &it.fork);
     // The first deploy asks for the fork with `--data-from`. Later deploys find it in the state.
     let Some(fork) = requested.or_else(|| view.fork_of(&stack.name)).cloned() else {
@@ -164,6 +175,7 @@ impl<'a> Rewrite<'a> {
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
         container.labels.retain(|key, _| !claims_name(key));
         for mount in &mut container.mounts {
+            self.replace_bind(mount);
             // A volume with driver options, as for NFS, has no copy. It is refused later, and keeps its name so
             // that the user recognizes it in the error.
             if mount.kind == MountKind::Volume && !is_unmanaged(mount) {
@@ -171,6 +183,27 @@ impl<'a> Rewrite<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Turns a bind into a mount of the fork's copy of that host folder, or of one that contains it. Any other
+    /// bind stays, and is refused later as host access.
+    fn replace_bind(&self, mount: &mut Mount) {
+        let Some(path) = current::bound_folder(mount) else { return };
+        for folder in Path::new(&path).ancestors() {
+            let copy = self.names.of_copy(&folder.to_string_lossy());
+            if !self.volumes.contains(&copy) {
+                continue;
+            }
+            let Ok(part) = Path::new(&path).strip_prefix(folder) else { continue };
+            let subpath = part.to_string_lossy().into_owned();
+            mount.kind = MountKind::Volume;
+            mount.source = copy;
+            mount.bind = None;
+            // A bind never gets the image's files, even if it is empty.
+            mount.volume =
+                Some(VolumeOptions { no_copy: true, subpath, ..VolumeOptions::default() });
+            return;
+        }
     }
 
     /// Makes a mount use the fork's volume, without the options that would copy it elsewhere.

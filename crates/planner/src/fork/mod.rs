@@ -2,9 +2,11 @@
 //!
 //! A user deploys production's files unchanged. So admission first rewrites every spec of a fork: [`files`]
 //! leaves out what only the source may have, and [`names`] and [`payloads`] give the fork its own objects.
-//! [`check_service`] then refuses what still leads out of the fork, or into it. [`copies`] creates the volumes.
+//! [`check_service`] then refuses what still leads out of the fork, or into it. [`copies`] creates the volumes,
+//! from saved states or from the source's [`current`] data.
 
 pub(crate) mod copies;
+mod current;
 pub(crate) mod files;
 mod names;
 mod payloads;

@@ -1,6 +1,7 @@
 //! The names of a fork's objects. Each begins with the fork's name, also where the files give a fixed one.
 
 use swarm_types::names::{has_better_claim, has_stack_prefix};
+use swarm_types::volume_names::folder_copy_name;
 
 /// Translates names between a fork and its source.
 #[derive(Clone, Copy)]
@@ -17,6 +18,15 @@ impl Names<'_> {
         }
         let key = name.strip_prefix(self.source).and_then(|it| it.strip_prefix('_'));
         format!("{}_{}", self.fork, key.unwrap_or(name))
+    }
+
+    /// The fork's volume for a volume of the source, or for the path of a host folder.
+    pub(super) fn of_copy(self, original: &str) -> String {
+        if original.starts_with('/') {
+            folder_copy_name(self.fork, original)
+        } else {
+            self.in_fork(original)
+        }
     }
 
     /// The name that an object of the files has when they are deployed as the source.

@@ -2,7 +2,6 @@
 
 use swarm_types::fork::SOURCE_LABEL;
 use swarm_types::isolation::Breach;
-use swarm_types::volume_policy::HISTORY_LABEL;
 
 use crate::facts::size_error::Excess;
 
@@ -39,8 +38,11 @@ pub enum ForkRefusal {
     /// The request names too many volumes.
     #[error("the volume list {0}")]
     TooManyVolumes(Excess),
-    /// The source has no saved state.
-    #[error("stack {origin:.255} has no saved data to copy")]
+    /// The request names a current copy or a host folder, which only the managers choose.
+    #[error("a fork's request may name only saved states: name none for the current data")]
+    LiveState,
+    /// The source doesn't exist.
+    #[error("stack {origin:.255} has no services and no data to copy: see `swarm stack ls`")]
     NoData {
         /// The source stack's name.
         origin: String,
@@ -65,7 +67,7 @@ pub enum ForkRefusal {
     /// A service would mount the source's own volume.
     #[error(
         "volume {volume:.255} is external or has a fixed name, and the fork has no copy of it: \
-         only volumes of stack {origin} with {HISTORY_LABEL} are copied; mount another volume \
+         only data of stack {origin} is copied, when the fork is created; mount another volume \
          in an override file"
     )]
     NoCopy {

@@ -8,7 +8,7 @@ use crate::codec::{mirror, words};
 
 words! {
     SnapshotReason { Periodic, Release, Manual, Replaced, Removed }
-    SourceKind { Local, Backup }
+    SourceKind { Local, Backup, Current, Folder }
 }
 
 mirror!(HistorySnapshot {

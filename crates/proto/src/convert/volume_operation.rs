@@ -67,7 +67,9 @@ mirror!(Operation {
     force: same,
     progress: filled,
 } as { started_at_ns = started_at: time, stopping_since_ns = stopping_since: maybe_time });
-mirror!(Restore { source: need, owner: same, old_copy: maybe_id, needs_pool: same, stack: maybe });
+mirror!(Restore { source: need, owner: same, old_copy: maybe_id, needs_pool: same, stack: maybe } as {
+    max_pause_ns = max_pause: maybe_span
+});
 mirror!(StackRestore {
     name: same,
     revision: maybe,

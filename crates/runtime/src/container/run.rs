@@ -168,6 +168,7 @@ impl Runtime {
         let request = StartRequest { container_id: id.into(), exec_id: String::new() };
         let started = rpc("start task", PROCESS_TIMEOUT, self.link.tasks().start(request)).await;
         self.count_start(extension.volumes.iter().map(|volume| &volume.name));
+        self.count_start(extension.writable.iter().filter_map(|mount| mount.host_path()));
         match started.map_err(|refused| not_started(id, refused)) {
             Ok(started) => {
                 // Fails only if no reader waits for a start.

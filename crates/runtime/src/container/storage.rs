@@ -32,6 +32,13 @@ pub(super) struct WritableMount {
     pub(super) is_shared: bool,
 }
 
+impl WritableMount {
+    /// The path of a bind; `None` for a volume.
+    pub(super) fn host_path(&self) -> Option<&String> {
+        self.name.starts_with('/').then_some(&self.name)
+    }
+}
+
 /// The container and the image that a mount belongs to.
 pub(super) struct MountOwner<'a> {
     pub(super) config: &'a ContainerConfig,

@@ -94,6 +94,20 @@ impl StagingDir {
         .await
     }
 
+    /// Stages a volume by moving `files`, a result of [`Self::empty_folder`], into it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::stage`].
+    pub async fn stage_folder(&self, volume: NewVolume, files: PathBuf) -> Result<(), Error> {
+        self.discard(&volume.name).await?;
+        self.change(move |path, _| {
+            let empty = store::data(path, &store::create(path, &volume)?.name);
+            fs::rename(files, empty).map_err(Error::io("stage a copied folder"))
+        })
+        .await
+    }
+
     /// As [`Self::stage`], in the pool, which then has room for `bytes`.
     ///
     /// # Errors
@@ -105,6 +119,35 @@ impl StagingDir {
             let folder = path.join(store::create(path, &volume)?.name);
             pooled::replace_empty(dir, &folder, None)?;
             Ok(links::files(dir, &folder))
+        })
+        .await
+    }
+
+    /// The path without links of a host folder that is to be copied here; `None` if it is missing or no folder.
+    ///
+    /// # Errors
+    ///
+    /// The disk's errors, such as the timeout of a file server.
+    pub async fn host_folder(&self, path: &Path) -> Result<Option<PathBuf>, Error> {
+        let path = path.to_owned();
+        self.change(move |_, _| match path.canonicalize() {
+            Ok(found) => Ok(found.is_dir().then_some(found)),
+            Err(absent) if absent.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::io("find a host folder")(error)),
+        })
+        .await
+    }
+
+    /// Whether this folder is below a result of [`Self::host_folder`], whose copy would then never end.
+    ///
+    /// # Errors
+    ///
+    /// The disk's errors.
+    pub async fn is_inside(&self, folder: &Path) -> Result<bool, Error> {
+        let folder = folder.to_owned();
+        self.change(move |path, _| {
+            let own = path.canonicalize().map_err(Error::io("find a staging folder"))?;
+            Ok(own.starts_with(folder))
         })
         .await
     }

@@ -118,12 +118,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     project.check(&stack)?;
     args.selection.apply(&mut stack, &mut builds, client, out).await?;
     travel::apply(&mut stack, &writable, &environment, client, out).await?;
-    args.fork_request = args.fork.trial(args.plan, client).await;
-    let is_trial = args.fork_request.is_some();
-    if !is_trial {
-        let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
-        args.fork_request = args.fork.request(&name, &specs, args.plan, client, out).await?;
-    }
+    let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
+    args.fork_request = args.fork.request(&name, &specs, client, out).await?;
     args.builds.is_new_fork = args.fork_request.is_some();
     if client.info().await?.state == LocalState::Inactive {
         if args.plan.dry_run {
@@ -153,15 +149,9 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         return plan::dry_run(stack, &builds, &options, &args, client, out).await;
     }
     let provenance = args.message.provenance(&environment.folder, out).await;
-    // A deploy that the managers refuse should cost no build and leave no snapshot.
-    if is_trial || !builds.is_empty() {
-        plan::check_before_build(&stack, &options, &args, client).await?;
-    }
-    if is_trial {
-        let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
-        args.fork_request = args.fork.request(&name, &specs, args.plan, client, out).await?;
-    }
+    // A deploy that the managers refuse should cost no build.
     if !builds.is_empty() {
+        plan::check_before_build(&stack, &options, &args, client).await?;
         let no_cache = args.builds.no_cache;
         let pull = args.compose.pull == Some(Pull::Always);
         let inputs =

@@ -177,6 +177,18 @@ faults! {
         /// The node's copy is not the one that tasks last wrote to.
         NotCurrent "local_copy_not_current" { volume: String }
             => format!("this node no longer has the current copy of volume {volume}");
+        /// A fork was to copy a host path that is a file, or is missing.
+        NotFolder "host_path_not_folder" { path: String }
+            => format!("{path} is not a folder"),
+            "mount a file read-only (:ro), so that `swarm up` bundles it with the release";
+        /// A fork was to copy a host folder that contains the node's volumes, and so its own copy.
+        FolderHasVolumes "host_folder_has_volumes" { path: String }
+            => format!("host folder {path} contains the node's volumes"),
+            "mount a volume in its place in an override file";
+        /// The copies for a fork would show different moments: a node was late for the freeze, a container
+        /// started during it, or a daemon restarted.
+        CopiesApart "copies_not_one_instant"
+            => "the volumes could not be copied at one instant", "try again";
         /// A plain container mounts the volume. The managers can neither stop it nor move it.
         PlainContainer "plain_container_mounts_volume" { container: String }
             => format!("container {container} mounts the volume, and belongs to no service"),

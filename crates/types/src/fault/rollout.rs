@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::table::faults;
-use super::{Fault, TaskFault};
+use super::{Fault, OperationFault, TaskFault};
 use crate::TaskId;
 use crate::image::distinctive;
 use crate::text::format_duration;
@@ -52,6 +52,9 @@ faults! {
         /// A node doesn't start the service's image until a user asks for it, because a newer image has
         /// changed the volume.
         ImageAwaitsRequest "image_awaits_request" { why: String } => why;
+        /// The data for a new fork could not be copied. Its source is unchanged.
+        ForkCopyFailed "fork_copy_failed" { stack: String, cause: Box<OperationFault> }
+            => format!("fork {stack} got no data");
         /// Too many requests to the service's routes got a 5xx answer.
         RequestsFailed "requests_failed" { why: String } => why;
         /// The deployment made no progress within its deadline.

@@ -225,7 +225,7 @@ impl OperationKind {
 /// The step of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OperationPhase {
-    /// Each node of a backup or a restore point gets ready to freeze its tasks.
+    /// Each node of a backup, a restore point or a fork gets ready to freeze its tasks.
     Preparing,
     /// Each node freezes its tasks and takes its snapshots. No task thaws until all nodes have done so.
     Freezing,

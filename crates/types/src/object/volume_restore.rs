@@ -18,6 +18,8 @@ pub struct Restore {
     pub old_copy: Option<CopyId>,
     /// A copy from a backup or a plain directory goes into the pool.
     pub needs_pool: bool,
+    /// How long the writers of a [live](SourceKind::is_live) source may be frozen; `None` for the default.
+    pub max_pause: Option<Duration>,
     /// `None` if only the tasks that mount the volumes stop, and no spec changes.
     pub stack: Option<StackRestore>,
 }
@@ -54,6 +56,12 @@ impl Operation {
     #[must_use]
     pub fn stack_restore(&self) -> Option<&StackRestore> {
         self.restore.as_ref()?.stack.as_ref()
+    }
+
+    /// Whether it copies data that is in use, for a new fork. Then all its volumes do.
+    #[must_use]
+    pub fn copies_live_data(&self) -> bool {
+        self.restore.as_ref().is_some_and(|restore| restore.source.kind.is_live())
     }
 
     /// `None` unless it restores a backup.

@@ -130,6 +130,10 @@ impl Job {
     /// The shortest limit that a group's labels set applies to all its volumes.
     pub(super) fn pause_rules(&self) -> PauseRules<'_> {
         let labeled = self.spec.volumes.iter().filter_map(|volume| {
+            // A fork's restore freezes the writers of its source, whose labels only the managers know.
+            if let Some(restore) = volume.operation().and_then(|it| it.restore.as_ref()) {
+                return Some((restore.source.volume.clone(), restore.max_pause?));
+            }
             let limits = self.group_policies(volume).into_iter().filter_map(|it| it.max_pause);
             Some((volume.name().to_owned(), limits.min()?))
         });
@@ -193,7 +197,9 @@ impl Job {
     async fn send(&self, report: Report) -> Result<(), Status> {
         let makes_no_copy =
             matches!(self.operation.kind, OperationKind::Backup | OperationKind::Snapshot);
-        if matches!(report, Report::Done(_)) && !makes_no_copy {
+        let is_at_barrier =
+            matches!(self.phase(), Some(OperationPhase::Preparing | OperationPhase::Freezing));
+        if matches!(report, Report::Done(_)) && !makes_no_copy && !is_at_barrier {
             // The managers accept only a copy that they know.
             self.node.report().await?;
         }

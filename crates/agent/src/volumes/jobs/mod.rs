@@ -14,6 +14,7 @@ mod history;
 mod increments;
 mod job;
 mod link;
+mod live_copy;
 mod moves;
 mod periodic;
 mod receiver;

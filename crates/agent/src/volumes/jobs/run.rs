@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase, Phase
 use tracing::{debug, info, warn};
 
 use super::job::{Job, done, pull_images};
-use super::{backup, conversion, moves, restore, restore_point, standby};
+use super::{backup, conversion, live_copy, moves, restore, restore_point, standby};
 use crate::volumes::{CopyFailure, NodeVolumes};
 
 /// Runs a job, and returns when the managers know its end.
@@ -46,7 +46,10 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
         }
         Err(failure) => {
             warn!(%id, kind, volumes, error = %failure, "a volume job has failed");
-            failure.want_space(job.runtime()).await;
+            // A fork is disposable, so no history is given up for it.
+            if !job.operation.copies_live_data() {
+                failure.want_space(job.runtime()).await;
+            }
             job.report(Report::Failed(field::put_fault(&failure.0))).await;
         }
     }
@@ -70,6 +73,9 @@ impl Job {
             OperationKind::Convert => Box::pin(conversion::convert(self)),
             OperationKind::Standby => Box::pin(standby::run_round(self)),
             OperationKind::Backup => Box::pin(backup::back_up(self)),
+            OperationKind::Restore if self.operation.copies_live_data() => {
+                Box::pin(live_copy::copy(self))
+            }
             OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
             OperationKind::Snapshot => Box::pin(restore_point::take(self)),
             OperationKind::Check => Box::pin(backup::check(self)),

@@ -12,6 +12,7 @@ use super::Step;
 use crate::deployment::health::Health;
 use crate::facts::sidecars::has_yet_to_follow;
 use crate::facts::slots::granted::Drain;
+use crate::fork;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::plan::disruption::Outlook;
@@ -64,9 +65,11 @@ impl<'v> Step<'v> {
             }
         }
         // The disruption budget holds an update back while a replica's volume is being copied, as for a backup.
-        // However long that takes, it fails neither that service nor those that depend on it.
+        // A new fork waits for its data too. However long that takes, it fails neither that service nor those
+        // that depend on it.
         let waits_for_copy = |service: &Service| {
             blocked_update(view, service, now).is_some_and(|over| over.outlook == Outlook::Copying)
+                || fork::copies::is_awaited_by(view, service)
         };
         let is_copy_running = late.iter().any(|(_, service)| waits_for_copy(service));
         if is_copy_running {

@@ -3,6 +3,7 @@
 //! ```text
 //! move, conversion   Copying -> Stopping -> Finishing -> switch
 //! restore, failover  Copying -> Stopping -> switch
+//! fork's restore     (Preparing -> Freezing ->) Copying -> Stopping -> switch
 //! import                        Stopping -> switch
 //! restore point      (Preparing ->) Freezing -> Copying -> end
 //! backup             (Preparing -> Freezing ->) Copying -> end

@@ -143,7 +143,7 @@ fn check_result(
     match part.operation.kind {
         Move => check_move(view, part),
         // The phases before `Copying` save nothing yet.
-        Backup if result.phase != OperationPhase::Copying => Ok(()),
+        Backup | Restore if result.phase != OperationPhase::Copying => Ok(()),
         Backup | Standby if result.snapshots.len() != part.volumes.len() => {
             Err(OperationFault::NotAllSaved)
         }

@@ -7,7 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::OperationFault;
 use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
-use swarm_types::object::volume_operation::{Operation, OperationKind};
+use swarm_types::object::volume_operation::{Operation, OperationKind, OperationPhase};
 use swarm_types::object::volume_restore::{Restore, StackRestore};
 use swarm_types::{Change, ClusterTime, CopyId, NodeId, OperationId, Timestamp, Volume};
 
@@ -20,6 +20,10 @@ use crate::volumes::history::period;
 use crate::volumes::locate::is_readable;
 use crate::volumes::pool::{Storage, is_pooled, storage};
 use crate::volumes::target::check_host;
+
+/// The pause limit for the writers of a host folder. It is shorter than a plain volume's, because a node can
+/// announce only a volume's pause to the health checks of the frozen tasks' clients.
+const FOLDER_MAX_PAUSE: Duration = Duration::from_secs(5);
 
 /// What the volumes of a restore have in common.
 pub(crate) struct RestoreRequest {
@@ -50,8 +54,12 @@ pub(crate) fn start_restore(
     let mut decision = VolumeDecision::default();
     let mut planned = Vec::new();
     for (volume, source) in targets {
-        check_source(volume, source, request.id)?;
         let is_new = view.volume(&volume.id).is_none();
+        // Only a new fork's volumes may have a live source. The fork has chosen it, and no client.
+        let is_for_fork = is_new && volume.annotations.fields.fork.is_some();
+        if !(is_for_fork && source.kind.is_live()) {
+            check_source(volume, source, request.id)?;
+        }
         if is_new {
             check_free_name(view, volume.name(), Some(source))?;
         }
@@ -67,6 +75,7 @@ pub(crate) fn start_restore(
             owner: request.owner.clone(),
             old_copy: old_copy(view, source, checked.node),
             needs_pool: needs_pool(view, volume),
+            max_pause: max_pause(view, source),
             stack: request.stack.clone(),
         });
         planned.push((volume, operation));
@@ -80,6 +89,10 @@ pub(crate) fn start_restore(
         // `nodes` stays empty if one node restores all volumes.
         if nodes.len() > 1 {
             operation.nodes = nodes.iter().copied().collect();
+            // The nodes first wait for each other, so that they all freeze at the same time.
+            if operation.copies_live_data() {
+                operation.phase = OperationPhase::Preparing;
+            }
         }
         let updated = changed.entry(volume.id).or_insert_with(|| volume.clone());
         updated.activity.operation = Some(operation);
@@ -92,6 +105,36 @@ pub(crate) fn start_restore(
         }
     }
     Ok(decision)
+}
+
+/// The volume's current copy as the source of a fork's volume. Fails unless its node is ready and has it.
+pub(crate) fn current_source(
+    view: &Snapshot,
+    volume: &Volume,
+) -> Result<RestoreSource, OperationFault> {
+    let node = super::start::source(view, &VolumeGroup::of(view, volume))?;
+    let CurrentCopy::Recorded { id, .. } = volume.copy else {
+        return Err(OperationFault::NoData { volume: volume.name().to_owned() });
+    };
+    Ok(RestoreSource {
+        volume: volume.name().to_owned(),
+        kind: SourceKind::Current,
+        id: id.as_str().to_owned(),
+        node: Some(node.id),
+        taken_at: None,
+    })
+}
+
+/// As [`Restore::max_pause`]. The shortest limit in a group's labels applies to all its volumes, as in a backup.
+pub(crate) fn max_pause(view: &Snapshot, source: &RestoreSource) -> Option<Duration> {
+    match source.kind {
+        SourceKind::Current => {
+            let group = VolumeGroup::of(view, view.volume_by_name(&source.volume)?);
+            group.volumes.iter().filter_map(|member| member.policy().max_pause).min()
+        }
+        SourceKind::Folder => Some(FOLDER_MAX_PAUSE),
+        SourceKind::Local | SourceKind::Backup => None,
+    }
 }
 
 /// Checks that the services can use the `planned` copies. For a stack that comes only from backups, returns a
@@ -135,7 +178,8 @@ pub(super) fn part_in(
     check_source(volume, &source, request.id)?;
     let old_copy = old_copy(view, &source, node);
     let needs_pool = request.kind == OperationKind::Restore && needs_pool(view, volume);
-    Ok(Some(Restore { source, owner: volume.stack.clone(), old_copy, needs_pool, stack: None }))
+    let owner = volume.stack.clone();
+    Ok(Some(Restore { source, owner, old_copy, needs_pool, max_pause: None, stack: None }))
 }
 
 /// The time of the source if it is its volume's last backup, which a client may name by its id alone.
@@ -159,6 +203,7 @@ fn check_source(
     let is_valid = match source.kind {
         SourceKind::Backup => source.id.len() <= 255 && !source.id.contains(char::is_control),
         SourceKind::Local => source.id.parse::<OperationId>().is_ok(),
+        SourceKind::Current | SourceKind::Folder => false,
     };
     let name = volume.name();
     if !is_valid {

@@ -498,7 +498,10 @@ pub(super) fn check_free_name(
 }
 
 /// The node that has the current copies of the whole group. Fails unless they are all on one ready node.
-fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, OperationFault> {
+pub(super) fn source<'v>(
+    view: &'v Snapshot,
+    group: &VolumeGroup<'_>,
+) -> Result<&'v Node, OperationFault> {
     let mut nodes = Vec::new();
     for volume in &group.volumes {
         let node = locate(view, volume, |_| true)?;

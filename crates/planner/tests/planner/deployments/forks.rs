@@ -1,17 +1,19 @@
 //! The fork `f` of stack `s`.
 
 use swarm_planner::{JobReport, OperationRequest, report_job, start_operation, update_labels};
-use swarm_types::fault::OperationFault;
+use swarm_types::fault::{CopyFault, OperationFault};
 use swarm_types::fork::{Fork, ForkRequest, OUTBOUND_LABEL, SOURCE_LABEL};
 use swarm_types::history::{RestoreSource, SourceKind, StackRevision};
-use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::stack::StackNetwork;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
-use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, HISTORY_LABEL, STANDBY_LABEL};
-use swarm_types::{ClockReading, NetworkId, OperationId, Stacks};
+use swarm_types::volume_policy::{
+    BACKUP_SCHEDULE_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL,
+};
+use swarm_types::{ClockReading, NetworkId, NodeId, OperationId, Stacks};
 
 use super::admission::as_deployer;
 use super::builds::{assert_build, built};
@@ -52,6 +54,28 @@ fn forking(rig: &Rig, files: StackSpec) -> StackSpec {
 fn fork(rig: &mut Rig, files: StackSpec) -> DeployPlan {
     let request = forking(rig, files);
     rig.submit(&request, DeployOptions::default())
+}
+
+/// Adds the request for the current data.
+fn forking_now(files: StackSpec) -> StackSpec {
+    let fork = Fork { source: "s".to_owned(), allows_outbound: false };
+    StackSpec { data_from: Some(ForkRequest::of_current_data(fork)), ..files }
+}
+
+/// Adds a service with that mount, as [`project`] reads it.
+fn with_service(mut stack: StackSpec, key: &str, mount: &str) -> StackSpec {
+    let mut service = project(&stack.name, &format!("{key}:1"), mount).services.remove(0);
+    service.spec.annotations.name = format!("{}_{key}", stack.name);
+    stack.services.push(service);
+    stack
+}
+
+/// Commits a node's report on the restore of a fork's volume.
+fn report(rig: &mut Rig, volume: &str, report: &JobReport) {
+    let view = rig.world.view();
+    let copy = view.volume_by_name(volume).unwrap().operation().unwrap();
+    let decision = report_job(&view, copy.node, copy.id, report, &mut rig.ids, rig.world.clock());
+    rig.world.change_all(decision.changes);
 }
 
 fn edited(mut stack: StackSpec, edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
@@ -377,4 +401,180 @@ fn fork_runs_the_build_that_wrote_its_data_unless_it_brings_one() {
 
         assert_build(&rig, "f_db", expected);
     }
+}
+
+#[test]
+fn plain_volume_is_copied_from_its_current_copy_and_the_plan_announces_the_freeze() {
+    for (max_pause, announced) in [(None, "at most 20s"), (Some(3), "at most 3s")] {
+        let mut rig = running(&edited(files("s"), |spec| {
+            let labels = &mut container(spec).mounts[0].volume.get_or_insert_default().labels;
+            labels.extend(max_pause.map(|limit| (MAX_PAUSE_LABEL.to_owned(), format!("{limit}s"))));
+        }));
+        let before = rig.world.view();
+
+        let plan = rig.submit(&forking_now(files("f")), DeployOptions::default());
+
+        let view = rig.world.view();
+        let copy = view.volume_by_name("f_data").unwrap().operation().unwrap();
+        let restore = copy.restore.as_ref().unwrap();
+        assert_eq!((restore.source.kind, &*restore.source.volume), (SourceKind::Current, "s_data"));
+        assert_eq!(restore.max_pause, max_pause.map(Duration::from_secs));
+        let freeze = format!("copying s_data freezes their tasks in stack s for {announced}");
+        assert!(plan.warnings.contains(&freeze), "{:?}", plan.warnings);
+        assert_eq!(view.volume_by_name("s_data"), before.volume_by_name("s_data"));
+    }
+}
+
+#[test]
+fn plain_data_that_the_fork_does_not_mount_is_not_copied() {
+    let source = with_service(with_service(files("s"), "web", "STACK_files"), "mail", "/srv/mail");
+    let mut rig = running(&source);
+
+    let plan = rig.submit(&forking_now(files("f")), DeployOptions::default());
+
+    let view = rig.world.view();
+    let copies = view.volumes().filter(|volume| volume.stack == "f");
+    assert_eq!(Vec::from_iter(copies.map(|volume| volume.name())), ["f_data"]);
+    assert!(plan.warnings.concat().contains("gets no copy of s_files"), "{:?}", plan.warnings);
+}
+
+#[test]
+fn stack_without_data_can_be_forked_but_an_unknown_one_cannot() {
+    let stateless = |stack| edited(files(stack), |spec| container(spec).mounts.clear());
+    let request = forking_now(stateless("f"));
+    let unknown = Rig::with_disk().plan(&request, DeployOptions::default());
+    assert_refused(unknown, "stack s has no services and no data");
+    let mut rig = running(&stateless("s"));
+
+    let plan = rig.submit(&request, DeployOptions::default());
+
+    assert!(rig.world.view().fork_of("f").is_some());
+    assert!(!plan.warnings.concat().contains("freezes"), "{:?}", plan.warnings);
+}
+
+#[test]
+fn host_folder_of_the_source_becomes_a_volume_also_in_later_deploys() {
+    let shop = |stack| with_service(project(stack, "db:1", "/srv/shop"), "web", "/srv/shop/www ro");
+    let mut rig = running(&shop("s"));
+
+    for request in [forking_now(shop("f")), shop("f")] {
+        rig.submit(&request, DeployOptions::default());
+
+        for (service, subpath) in [("f_db", ""), ("f_web", "www")] {
+            let mount = container(&mut rig.service(service).spec.clone()).mounts[0].clone();
+            assert_eq!((mount.kind, &*mount.source), (MountKind::Volume, "f_host-folder.srv-shop"));
+            assert_eq!(mount.volume.unwrap().subpath, subpath);
+        }
+    }
+}
+
+#[test]
+fn host_path_that_is_no_data_of_the_source_is_refused_by_name() {
+    let source = with_service(project("s", "db:1", "/srv/shop"), "web", "/srv/media ro");
+    let mut rig = running(&source);
+
+    for mount in ["/srv", "/srv/bank", "/srv/media ro", "/srv/shop/db.sock", "/run/docker.sock"] {
+        let plan = rig.plan(&forking_now(project("f", "db:1", mount)), DeployOptions::default());
+
+        let path = mount.trim_end_matches(" ro");
+        assert_refused(plan, &format!("a fork allows no host access (volumes {path})"));
+    }
+}
+
+#[test]
+fn only_an_admin_copies_a_host_folder_or_changes_the_service_with_the_copy() {
+    let shop = |stack| project(stack, "db:1", "/srv/shop");
+    let deployer = |rig| {
+        let mut rig = as_deployer(rig);
+        rig.caller.rights.stacks =
+            Stacks::Only(["s", "f"].map(str::to_owned).into_iter().collect());
+        rig
+    };
+    let request = forking_now(shop("f"));
+    let plan = deployer(running(&shop("s"))).plan(&request, DeployOptions::default());
+    assert_refused(plan, "host folder");
+
+    let mut rig = running(&shop("s"));
+    rig.submit(&request, DeployOptions::default());
+    let dump = |spec: &mut ServiceSpec| container(spec).command = vec!["tar".to_owned()];
+
+    assert_refused(deployer(rig).plan_update("f_db", dump), "volume f_host-folder.srv-shop");
+}
+
+#[test]
+fn no_request_names_a_current_copy_or_a_host_folder() {
+    let mut rig = running(&files("s"));
+    for (kind, volume) in [
+        (SourceKind::Current, "s_data"),
+        (SourceKind::Folder, "/root"),
+        (SourceKind::Backup, "/../other"),
+    ] {
+        let mut request = forking(&rig, files("f"));
+        let state = &mut request.data_from.as_mut().unwrap().states[0];
+        state.kind = kind;
+        state.volume = volume.to_owned();
+
+        assert_refused(rig.plan(&request, DeployOptions::default()), "only saved states");
+    }
+    for kind in [SourceKind::Current, SourceKind::Folder] {
+        let mut request = OperationRequest::new(OperationId::MAX, OperationKind::Restore, "s_data");
+        request.source = Some(RestoreSource { kind, ..RestoreSource::backup("s_data", "") });
+
+        let started = start_operation(&rig.world.view(), &request, &mut rig.ids, rig.world.now);
+
+        assert!(started.unwrap_err().to_string().contains("invalid snapshot id"), "{kind:?}");
+    }
+}
+
+#[test]
+fn nodes_of_a_fork_freeze_together() {
+    let mut rig = Rig::new(2);
+    rig.world.found_as(Default::default());
+    let nodes: Vec<NodeId> = rig.world.view().nodes().map(|node| node.id).collect();
+    let shop = |stack| {
+        let mut shop = with_service(project(stack, "db:1", "/srv/pg"), "web", "/srv/www");
+        for (service, node) in shop.services.iter_mut().zip(&nodes) {
+            service.spec.task.placement.constraints.push(format!("node.id=={node}"));
+        }
+        shop
+    };
+    assert_eq!(rig.deploy(&shop("s")), DeploymentState::Completed);
+    rig.submit(&forking_now(shop("f")), DeployOptions::default());
+    let copies = ["f_host-folder.srv-pg", "f_host-folder.srv-www"];
+
+    for phase in [OperationPhase::Preparing, OperationPhase::Freezing] {
+        for (copy, node) in copies.iter().zip(&nodes) {
+            let view = rig.world.view();
+            let operation = view.volume_by_name(copy).unwrap().operation().unwrap();
+            assert_eq!((operation.phase, operation.node), (phase, *node));
+            let (pauses, age, snapshots, warnings) = Default::default();
+            let done = JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings });
+            report(&mut rig, copy, &done);
+        }
+    }
+
+    let view = rig.world.view();
+    let last = view.volume_by_name(copies[0]).unwrap().operation().unwrap();
+    assert_eq!(last.phase, OperationPhase::Copying);
+}
+
+#[test]
+fn deploy_waits_for_a_slow_copy_and_fails_with_its_cause() {
+    let mut rig = running(&files("s"));
+    let source = rig.service("s_db");
+    let options = DeployOptions { progress_deadline: 10 * SECOND, ..DeployOptions::default() };
+    rig.submit(&forking_now(files("f")), options);
+    let status = |rig: &Rig| rig.world.view().deployments_of("f").last().unwrap().status.clone();
+    rig.pass(30);
+    assert_eq!(status(&rig).state, DeploymentState::Running);
+
+    let full = CopyFault::NoSpace { needed: 2 << 20, free: 1 << 20 };
+    report(&mut rig, "f_data", &JobReport::Failed(full.into()));
+    rig.pass(2);
+
+    let failed = status(&rig);
+    assert!(!failed.state.is_active());
+    let why = failed.failures[0].fault.with_advice();
+    assert!(why.contains("fork f got no data: not enough disk space"), "{why}");
+    assert_eq!(rig.service("s_db").spec, source.spec);
 }

@@ -177,7 +177,7 @@ fields! {
     BackupRecord { snapshot, taken_at, is_partial }
     StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead }
     OldCopy { generation, name, left_at, reason, lost_writes, replaced_by, cause, revision, rewound_to }
-    Restore { source, owner, old_copy, needs_pool, stack }
+    Restore { source, owner, old_copy, needs_pool, max_pause, stack }
     RestoreSource { volume, kind, id, node, taken_at }
     StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
     StackRevision { deployment, number }
@@ -214,7 +214,10 @@ cases! {
     ]
     AlertKind [|_| AlertKind::Json, |_| AlertKind::Text, |_| AlertKind::Heartbeat]
     Severity [|_| Severity::Fault, |_| Severity::Warning]
-    SourceKind [|_| SourceKind::Local, |_| SourceKind::Backup]
+    SourceKind [
+        |_| SourceKind::Local, |_| SourceKind::Backup, |_| SourceKind::Current,
+        |_| SourceKind::Folder,
+    ]
     StopNotice [|_| StopNotice::Daemon, |_| StopNotice::Host]
     Reason [
         |_| Reason::Removable, |_| Reason::History, |_| Reason::Orphaned, |_| Reason::NeverAssigned,

@@ -231,6 +231,30 @@ impl Runtime {
             Ok(users)
         })
     }
+
+    /// Ids of the containers, running or not, with a writable bind of a host folder, of a part of it, or of a
+    /// folder that contains it. Links are not followed.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] and the like.
+    pub fn folder_writers<'a>(
+        &'a self,
+        folder: &'a Path,
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let mut writers = Vec::new();
+            for record in self.container_records().await? {
+                let mounts = list::extension(&record).writable;
+                let mut paths = mounts.iter().filter_map(|mount| mount.host_path());
+                if paths.any(|path| folder.starts_with(path) || Path::new(path).starts_with(folder))
+                {
+                    writers.push(record.id.clone());
+                }
+            }
+            Ok(writers)
+        })
+    }
 }
 
 /// Names to lock for a container: its volumes, and the container itself, since preparation goes on

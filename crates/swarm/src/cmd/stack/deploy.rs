@@ -103,13 +103,8 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     let mut stack = prepare(stack, &args.images, client, out).await?;
     stack.provenance = args.message.provenance(&files::folder(&args.files.files)?, out).await;
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
-    // A fork that the managers refuse should leave no snapshot.
-    if let Some(trial) = args.fork.trial(args.plan, client).await {
-        stack.data_from = Some(trial);
-        client.deploy_stack(&stack, &options, WriteMode::DryRun).await?;
-    }
     let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
-    stack.data_from = args.fork.request(&stack.name, &specs, args.plan, client, out).await?;
+    stack.data_from = args.fork.request(&stack.name, &specs, client, out).await?;
     if args.plan.dry_run {
         return dry_run_result(
             preview(&stack, &options, &[], args.plan.values, client, out).await?,

@@ -1,17 +1,16 @@
 //! `--data-from STACK [--at TIME | --snapshot ID] [--allow-outbound]` of `swarm up` and `swarm stack deploy`.
 //!
-//! The client only chooses the states to copy. The managers decide what a fork may do.
+//! The client only chooses the saved states for `--at` and `--snapshot`. The managers decide what a fork may do.
 
 use std::time::Duration;
 
 use anyhow::Context;
-use swarm_client::timeline::{Backups, Choice, Subject, Target, UnchangedReason};
+use swarm_client::timeline::{Choice, Subject, Target, UnchangedReason};
 use swarm_client::{Client, Consistency};
 use swarm_types::Timestamp;
 use swarm_types::fork::{Fork, ForkRequest};
 use swarm_types::spec::service::ServiceSpec;
 
-use super::plan::PlanArgs;
 use crate::output::Printer;
 use crate::view::moment::{self, Moment};
 
@@ -44,40 +43,27 @@ pub(crate) struct ForkArgs {
 }
 
 impl ForkArgs {
-    /// If [`Self::request`] would take a snapshot: a request on the newest existing ones, with which a dry
-    /// run can find a refusal first. `None` also if they don't cover the volumes or cannot be read;
-    /// `request` reports what matters of that.
-    pub(crate) async fn trial(&self, plan: PlanArgs, client: &Client) -> Option<ForkRequest> {
-        let source = self.data_from.as_ref()?;
-        if self.at.is_some() || self.snapshot.is_some() || plan.dry_run {
-            return None;
-        }
-        let now = Timestamp::now();
-        let choice = newest_states(source, now, client).await.ok()?;
-        if choice.unchanged.iter().any(|it| it.reason == UnchangedReason::Missing) {
-            return None;
-        }
-        Some(ForkRequest {
-            fork: Fork { source: source.clone(), allows_outbound: self.allow_outbound },
-            states: choice.sources(),
-            // The real snapshot will belong to the present specs.
-            taken_at: now,
-            revision: None,
-        })
-    }
-
     /// Chooses and prints the states that `stack` starts on; `None` without `--data-from`. Warns only of the
     /// volumes that `services` mount. The others are copied too, for a later deploy.
     pub(crate) async fn request(
         &self,
         stack: &str,
         services: &[&ServiceSpec],
-        plan: PlanArgs,
         client: &Client,
         out: &mut Printer,
     ) -> anyhow::Result<Option<ForkRequest>> {
         let Some(source) = &self.data_from else { return Ok(None) };
-        let chosen = self.choose(source, plan, client, out).await;
+        let fork = Fork { source: source.clone(), allows_outbound: self.allow_outbound };
+        let Some(target) = self.target() else {
+            anyhow::ensure!(!self.partial, "--partial needs --at or --snapshot");
+            announce(&fork, stack, out);
+            // The managers choose what to copy, and name it in the plan.
+            return Ok(Some(ForkRequest::of_current_data(fork)));
+        };
+        let subject = Subject::Stack(source.clone());
+        let chosen = out
+            .during("reading the snapshots", client.choose_states(&subject, &target, None))
+            .await;
         let choice = chosen.with_context(|| format!("cannot fork stack {source}"))?;
         choice.gaps.iter().for_each(|gap| out.warn(gap));
         if let Some(it) = choice.unchanged.iter().find(|it| it.reason == UnchangedReason::Missing) {
@@ -88,12 +74,12 @@ impl ForkArgs {
                 it.volume
             );
         }
-        let reach = if self.allow_outbound {
-            "It reaches hosts outside the cluster, but no other stack"
-        } else {
-            "It reaches nothing outside of itself"
-        };
-        out.note(format_args!("Forking {source} as {stack}. {reach}."));
+        // A request without states would copy the current data instead.
+        anyhow::ensure!(
+            !choice.states.is_empty(),
+            "cannot fork stack {source}: it has no saved data from that time"
+        );
+        announce(&fork, stack, out);
         for state in &choice.states {
             let time = moment::with_zone(state.from);
             out.note(format_args!(
@@ -112,38 +98,29 @@ impl ForkArgs {
         }
         out.warn_once(&warnings_without(&choice, &unmounted));
         Ok(Some(ForkRequest {
-            fork: Fork { source: source.clone(), allows_outbound: self.allow_outbound },
+            fork,
             states: choice.sources(),
             taken_at: choice.taken_at().unwrap_or_default(),
             revision: choice.revision(),
         }))
     }
 
-    async fn choose(
-        &self,
-        source: &str,
-        plan: PlanArgs,
-        client: &Client,
-        out: &mut Printer,
-    ) -> anyhow::Result<Choice> {
-        let subject = Subject::Stack(source.to_owned());
-        let now = Timestamp::now();
-        let target = if let Some(moment) = &self.at {
-            Target::At(moment.at(now))
-        } else if let Some(id) = &self.snapshot {
-            Target::Id(id.clone())
-        } else if plan.dry_run {
-            // A dry run takes no snapshot. The newest ones cover the same volumes.
-            return newest_states(source, now, client).await;
-        } else {
-            let taken = out.during("taking a restore point", client.snapshot_stack(source)).await?;
-            out.warn_once(&taken.warnings);
-            Target::Id(taken.id.to_string())
-        };
-        Ok(out
-            .during("reading the snapshots", client.choose_states(&subject, &target, None))
-            .await?)
+    /// The earlier time or the snapshot to copy; `None` for the current data.
+    fn target(&self) -> Option<Target> {
+        match &self.at {
+            Some(moment) => Some(Target::At(moment.at(Timestamp::now()))),
+            None => self.snapshot.clone().map(Target::Id),
+        }
     }
+}
+
+fn announce(fork: &Fork, stack: &str, out: &mut Printer) {
+    let reach = if fork.allows_outbound {
+        "It reaches hosts outside the cluster, but no other stack"
+    } else {
+        "It reaches nothing outside of itself"
+    };
+    out.note(format_args!("Forking {} as {stack}. {reach}.", fork.source));
 }
 
 /// The volumes of `source` whose copies no service of `fork` mounts.
@@ -191,17 +168,6 @@ fn warnings_without(choice: &Choice, unmounted: &[String]) -> Vec<String> {
         !warning.split([' ', ',']).any(|word| unmounted.iter().any(|name| name == word))
     });
     warnings
-}
-
-async fn newest_states(source: &str, now: Timestamp, client: &Client) -> anyhow::Result<Choice> {
-    let timeline = client.timeline(&Subject::Stack(source.to_owned()), Backups::Skip).await?;
-    let mut choice = client.choose_among(&timeline, &Target::At(now), None).await?;
-    for it in choice.unchanged.iter_mut().filter(|it| it.reason == UnchangedReason::Missing) {
-        if timeline.volumes.get(&it.volume).is_some_and(|volume| !volume.has_history) {
-            it.reason = UnchangedReason::NoHistory;
-        }
-    }
-    Ok(choice)
 }
 
 /// Says how to remove the volumes that a removed fork leaves behind. The removal has succeeded, so a failure

@@ -1,4 +1,5 @@
-//! Forks of a running stack. Worker w1 has the data, and w2 leaves the cluster to be a host outside of it.
+//! Forks of a running stack. Worker w1 has the database, m1 has plain data and no pool, and w2 leaves the cluster
+//! to be a host outside of it.
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, UdpSocket};
@@ -23,6 +24,14 @@ services:
     deploy:
       placement: {constraints: [node.hostname==w1]}
       update_config: {monitor: 100ms}
+  files:
+    image: db:1
+    command: sleep 1000000
+    stop_signal: KILL
+    volumes: ["plain:/plain", "./uploads:/uploads"]
+    deploy:
+      placement: {constraints: [node.hostname==m1]}
+      update_config: {monitor: 100ms}
 networks:
   shared: {external: true}
 secrets:
@@ -30,13 +39,25 @@ secrets:
 volumes:
   data:
     name: orders
-    labels: {swarm.volume.history: 1h}
+    labels: {swarm.volume.history: 1h, swarm.volume.max-pause: 10s}
+  plain:
+    labels: {swarm.volume.max-pause: 20s}
 "#;
 
 impl Rig {
     #[track_caller]
     fn in_database(&self, stack: &str, script: &str) -> String {
         self.folder.swarm(&["exec", &format!("{stack}_db.1"), "sh", "-c", script]).ok().to_owned()
+    }
+
+    /// Appends a word in the plain volume, the host folder and the image's `VOLUME`, and returns all their words.
+    #[track_caller]
+    fn append_to_files(&self, stack: &str, word: &str) -> String {
+        let script = format!(
+            "for it in plain uploads data; do echo {word} >>/$it/rows; cat /$it/rows; done"
+        );
+        let ran = self.folder.swarm(&["exec", &format!("{stack}_files.1"), "sh", "-c", &script]);
+        ran.ok().replace('\n', " ")
     }
 
     /// The targets, each `HOST PORT`, to which the stack's database can open a TCP connection.
@@ -92,7 +113,8 @@ fn story_fork_has_the_data_and_reaches_no_other_stack() {
     rig.run("secret create --label com.docker.stack.namespace=shop shop_password password");
     rig.run("up -p shop");
     rig.in_database("shop", "echo first >/data/rows");
-    let source = || rig.swarm("service ps --quiet shop_db").ok().to_owned();
+    rig.append_to_files("shop", "first");
+    let source = || rig.swarm("service ps --quiet shop_db shop_files").ok().to_owned();
     let tasks = source();
     let [m1, w1, w2] = ["m1", "w1", "w2"].map(|it| cluster.address(it));
     let addresses = rig.in_database("shop", "busybox ip -o -4 address show scope global");
@@ -105,16 +127,18 @@ fn story_fork_has_the_data_and_reaches_no_other_stack() {
         reached => Err(format!("{reached:?} of {targets:?}")),
     });
 
+    let plan = rig.swarm("up -p rescue --data-from shop --dry-run").to_string();
+    assert!(plan.contains("freezes their tasks in stack shop for at most 20s"), "{plan}");
+    assert!(!rig.volume("m1", "rescue_plain").exists());
     rig.run("up -p rescue --data-from shop");
+    assert_eq!(rig.append_to_files("rescue", "forked"), ["first forked"; 3].join(" "));
+    assert_eq!(rig.append_to_files("shop", "second"), ["first second"; 3].join(" "));
     rig.in_database("shop", "echo second >>/data/rows");
     rig.run("up -p trial --data-from shop --allow-outbound");
-    let manual = || rig.swarm("stack snapshots shop").ok().matches("manual").count();
-    let before = manual();
     for deploy in ["up -p trial", "stack deploy -c compose.yaml trial"] {
-        let refused = rig.swarm(&format!("{deploy} --data-from shop"));
-        assert!(!refused.refusal().contains("Forking"), "{refused}");
+        rig.refuses(&format!("{deploy} --data-from shop"), "needs a new stack");
     }
-    assert_eq!(manual(), before);
+    assert!(!rig.swarm("stack snapshots shop").ok().contains("manual"));
 
     let rows = |stack| rig.in_database(stack, "busybox wget -qO- http://db/rows");
     rig.in_database("rescue", "echo forked >>/data/rows");
@@ -139,6 +163,9 @@ fn story_fork_has_the_data_and_reaches_no_other_stack() {
     rig.run("up -p rescue");
 
     assert_eq!(rows("rescue"), "first\nforked");
+    assert!(
+        rig.append_to_files("rescue", "again").starts_with(&["first forked again"; 2].join(" "))
+    );
     assert_eq!(rig.reached("rescue", &targets), targets[..1]);
     assert_eq!(rig.reached("trial", &targets), targets[..2]);
 
@@ -146,6 +173,14 @@ fn story_fork_has_the_data_and_reaches_no_other_stack() {
 
     assert!(!rig.volume("w1", "rescue_orders").exists());
     assert!(!rig.swarm("secret ls").ok().contains("rescue"));
+
+    rig.folder.write("compose.yaml", &FILE.replace("max-pause: 20s", "max-pause: 1ms"));
+    rig.run("up -p shop");
+    let late = rig.swarm("up -p late --data-from shop");
+
+    assert!(late.code != Some(0), "{late}");
+    assert!(late.to_string().contains("fork late got no data: pause limit exceeded"), "{late}");
+    assert_eq!(rig.append_to_files("shop", "third"), ["first second third"; 3].join(" "));
     assert_eq!(rows("shop"), "first\nsecond");
     assert_eq!(source(), tasks);
 }
