@@ -89,6 +89,7 @@ impl State {
                 Record::PageSession(session) => side.page_sessions.push(*session),
                 Record::BackupStatus(status) => side.backup_status = Some(*status),
                 Record::FolderTie(tie) => side.folder_ties.push(*tie),
+                Record::Rehearsal(rehearsal) => side.rehearsals.push(*rehearsal),
                 Record::Request(request) => {
                     if request.at < newest || header.at < request.at {
                         return Err(RestoreError::RequestOutOfOrder(request.request));

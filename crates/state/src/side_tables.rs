@@ -1,13 +1,14 @@
-//! Replicated records other than objects: alerts, sessions of the web page, the status of backups, and
-//! ties to host folders.
+//! Replicated records other than objects: alerts, sessions of the web page, the status of backups,
+//! ties to host folders, and rehearsals.
 //!
 //! They have no versions, and their writes cause no events. Plans depend only on the ties, which change
-//! together with a service or a task.
+//! together with a service or a task, and on the active rehearsal, which is planned after every entry.
 
 use swarm_proto::canonical;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::folder::FolderTie;
+use swarm_types::rehearsal::Rehearsal;
 use swarm_types::{PageSession, Record};
 
 use crate::hash::Sum;
@@ -23,6 +24,8 @@ pub(crate) struct SideTables {
     pub(crate) backup_status: Option<ClusterBackupStatus>,
     /// Sorted by stack and service.
     pub(crate) folder_ties: Vec<FolderTie>,
+    /// Sorted by stack and trigger.
+    pub(crate) rehearsals: Vec<Rehearsal>,
 }
 
 impl SideTables {
@@ -31,7 +34,8 @@ impl SideTables {
         let sessions = self.page_sessions.iter().map(|it| Record::PageSession(it.clone().into()));
         let status = self.backup_status.iter().map(|it| Record::BackupStatus(it.clone().into()));
         let ties = self.folder_ties.iter().map(|it| Record::FolderTie(it.clone().into()));
-        alerts.chain(sessions).chain(status).chain(ties)
+        let rehearsals = self.rehearsals.iter().map(|it| Record::Rehearsal(it.clone().into()));
+        alerts.chain(sessions).chain(status).chain(ties).chain(rehearsals)
     }
 
     fn digests(&self) -> impl Iterator<Item = Sum> {
@@ -39,7 +43,8 @@ impl SideTables {
         let sessions = self.page_sessions.iter().map(canonical::page_session);
         let status = self.backup_status.iter().map(canonical::backup_status);
         let ties = self.folder_ties.iter().map(canonical::folder_tie);
-        alerts.chain(sessions).chain(status).chain(ties).map(|bytes| Sum::of(&bytes))
+        let rehearsals = self.rehearsals.iter().map(canonical::rehearsal);
+        alerts.chain(sessions).chain(status).chain(ties).chain(rehearsals).map(|bytes| Sum::of(&bytes))
     }
 }
 

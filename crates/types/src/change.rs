@@ -31,6 +31,7 @@ use crate::object::task::{NetworkAttachment, TaskStatus};
 use crate::object::user::User;
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
 use crate::object::volume_operation::{OperationProgress, VolumeActivity};
+use crate::rehearsal::Rehearsal;
 use crate::spec::Annotations;
 use crate::spec::cluster::ClusterSpec;
 use crate::spec::network::IpamConfig;
@@ -387,6 +388,8 @@ pub enum Change {
     SetDeploymentStatus(DeploymentId, Box<DeploymentStatus>),
     /// The managers forget a deployment.
     RemoveDeployment(DeploymentId),
+    /// A rehearsal starts or enters its next phase; refused while another one is active.
+    SetRehearsal(Box<Rehearsal>),
 
     /// The leader creates or replaces the certificate of a host name.
     SetCertificate(Box<Certificate>),

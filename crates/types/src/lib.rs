@@ -86,6 +86,7 @@ pub mod proxy;
 pub mod readiness;
 mod reason;
 mod record;
+pub mod rehearsal;
 mod rotation;
 pub mod route;
 pub mod schedule;

@@ -3,6 +3,7 @@
 use crate::object::alert::Alert;
 use crate::object::cluster::ClusterBackupStatus;
 use crate::object::folder::FolderTie;
+use crate::rehearsal::Rehearsal;
 use crate::{AbortReason, ClusterTime, Object, PageSession, PastChange, RequestId};
 
 /// One record of a snapshot. The header comes first. Objects come in any order, alerts by name,
@@ -21,6 +22,8 @@ pub enum Record {
     BackupStatus(Box<ClusterBackupStatus>),
     /// The node with the host folders of a service. Ties are sorted by stack and service.
     FolderTie(Box<FolderTie>),
+    /// The latest rehearsal of a stack. Rehearsals are sorted by stack and trigger.
+    Rehearsal(Box<Rehearsal>),
     /// A request that may still be retried.
     Request(RememberedRequest),
     /// An entry of the changelog.

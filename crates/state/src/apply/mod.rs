@@ -20,6 +20,7 @@ mod open;
 mod page_session;
 mod payload;
 mod readiness;
+mod rehearsal;
 mod revision;
 mod rotation;
 mod route;
@@ -417,6 +418,7 @@ impl Txn {
             Change::CreateUser(user) => self.create(User::clone(user)),
             Change::SetUser(user) => self.set_user(user),
             Change::RemoveUser(id) => self.remove_user(*id),
+            Change::SetRehearsal(rehearsal) => self.set_rehearsal(rehearsal),
             Change::CreateAlert(alert) => self.create_alert(alert),
             Change::RemoveAlert(id) => self.edit_alert(*id, |all, at| _ = all.remove(at)),
             Change::SetAlertDelivery(id, delivery) => {

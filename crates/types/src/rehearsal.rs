@@ -1,0 +1,172 @@
+//! A rehearsal tries a release or a backup on a [fork](crate::fork) of its stack, and then removes the fork.
+//! See `docs/decisions/0023-stack-restore.md`.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::spec::Annotations;
+use crate::{ClusterTime, RequestId, TaskId, Timestamp};
+
+/// Label of a job: it runs at the end of each rehearsal, and nowhere else.
+pub const CHECK_LABEL: &str = "swarm.rehearsal.check";
+
+/// The name of the fork on which a stack is rehearsed.
+#[must_use]
+pub fn fork_name(stack: &str) -> String {
+    format!("{stack}-rehearsal")
+}
+
+/// Whether a service belongs to a fork with the name that rehearsals use. That fork may have been kept.
+#[must_use]
+pub fn is_rehearsal_fork(service: &Annotations) -> bool {
+    service.fields.fork.as_ref().is_some_and(|fork| service.stack() == fork_name(&fork.source))
+}
+
+/// The latest rehearsal of one stack and trigger. At most one in the cluster [is active](Self::is_active).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Rehearsal {
+    /// The request that started it.
+    pub id: RequestId,
+    /// The stack that is rehearsed, not its fork.
+    pub stack: String,
+    /// What it tries.
+    pub trigger: Trigger,
+    /// Counts the writes for this stack and trigger, from 1. The state refuses a write that doesn't follow
+    /// the stored one.
+    pub version: u64,
+    /// How far it has come.
+    pub phase: Phase,
+    /// When the phase ends at the latest.
+    pub deadline: ClusterTime,
+    /// How long the fork's deployments may make no progress, and how long the checks may take.
+    pub progress_deadline: Duration,
+    /// The fork stays if the rehearsal doesn't pass. Once it has ended: the fork has stayed.
+    pub keeps_fork: bool,
+    /// When it began, by the wall clock.
+    pub started_at: Timestamp,
+    /// When the fork's data was saved; 0 if no fork was made.
+    pub data_at: Timestamp,
+    /// The volumes that the fork mounts without a copy, by their names in the stack, sorted.
+    pub empty_volumes: Vec<String>,
+    /// The one-shots that the release has run, in the order of their start.
+    pub migrations: Vec<JobRun>,
+    /// The checks that have run, in the order of their start.
+    pub checks: Vec<JobRun>,
+    /// `Some` from [`Phase::Cleaning`] on.
+    pub outcome: Option<Outcome>,
+    /// The latest rehearsal of this stack and trigger that has passed, which may be this one.
+    pub last_success: Option<Success>,
+}
+
+impl Rehearsal {
+    /// The name of its fork.
+    #[must_use]
+    pub fn fork(&self) -> String {
+        fork_name(&self.stack)
+    }
+
+    /// True until its fork is removed or kept.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.phase != Phase::Ended
+    }
+}
+
+/// What a rehearsal tries.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Trigger {
+    /// A new revision, on a copy of the current data.
+    Release,
+    /// The newest backup, from the repository.
+    Backup,
+}
+
+/// The steps of a rehearsal, in order. A verdict skips to [`Self::Cleaning`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Phase {
+    /// The fork gets its data, and starts the revision that fits the data.
+    Starting,
+    /// The fork is healthy, and waits for the client to send the release. A backup skips this and the next.
+    Ready,
+    /// The release rolls out on the fork.
+    Releasing,
+    /// The checks run.
+    Checking,
+    /// The verdict is known, and the fork is being removed.
+    Cleaning,
+    /// The fork is gone, or was kept.
+    Ended,
+}
+
+/// What a rehearsal has shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The stack became healthy, and its checks passed.
+    Verified,
+    /// The stack became healthy. It has no check, so nothing has looked at the data.
+    Started,
+    /// The release or the backup doesn't work.
+    Failed,
+    /// Nothing is known about the release or the backup.
+    CannotRehearse,
+}
+
+impl Verdict {
+    /// True for [`Self::Verified`] and [`Self::Started`].
+    #[must_use]
+    pub const fn has_passed(self) -> bool {
+        matches!(self, Self::Verified | Self::Started)
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Verified => "verified",
+            Self::Started => "started",
+            Self::Failed => "failed",
+            Self::CannotRehearse => "cannot rehearse",
+        })
+    }
+}
+
+/// How a rehearsal ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Outcome {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// One sentence on why it didn't pass, which names the service if one caused it; empty if it passed.
+    pub cause: String,
+    /// The fork's service that caused it, such as `shop-rehearsal_db`; empty if none did.
+    pub service: String,
+    /// A failed task of that service, whose output may show the cause.
+    pub task: Option<TaskId>,
+    /// When the verdict was reached, by the wall clock.
+    pub ended_at: Timestamp,
+}
+
+/// A rehearsal that has passed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Success {
+    /// [`Verdict::Verified`] or [`Verdict::Started`].
+    pub verdict: Verdict,
+    /// As [`Outcome::ended_at`].
+    pub ended_at: Timestamp,
+    /// The time from its start to its verdict.
+    pub took: Duration,
+    /// As [`Rehearsal::data_at`].
+    pub data_at: Timestamp,
+    /// As [`Rehearsal::empty_volumes`].
+    pub empty_volumes: Vec<String>,
+}
+
+/// The run of a migration or a check in the fork.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JobRun {
+    /// The service's name without its stack, such as `migrate`.
+    pub name: String,
+    /// How long its last task ran.
+    pub took: Duration,
+    /// Whether that task exited with 0.
+    pub has_succeeded: bool,
+}
