@@ -21,7 +21,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 40] = [
+const BOXED: [&str; 41] = [
     "Annotations.fields",
     "Change.change.abort",
     "Change.change.add_page_session",
@@ -44,6 +44,7 @@ const BOXED: [&str; 40] = [
     "Change.change.set_certificate",
     "Change.change.set_cluster",
     "Change.change.set_folder_tie",
+    "Change.change.set_rehearsal",
     "Change.change.set_user",
     "Change.change.update_cluster",
     "CreateTask.template.attachment",

@@ -1,6 +1,7 @@
 //! A principal at the time of one call.
 
-use swarm_types::{Principal, Rights, Role};
+use swarm_state::Snapshot;
+use swarm_types::{Principal, Rights, Role, Stacks};
 
 /// A principal with its present name and rights.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,6 +25,33 @@ impl Caller {
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.rights.role == Role::Admin
+    }
+
+    /// The same caller, with its role for one more stack.
+    #[must_use]
+    pub fn with_stack(&self, stack: &str) -> Self {
+        let mut caller = self.clone();
+        if let Stacks::Only(stacks) = &mut caller.rights.stacks {
+            stacks.insert(stack.to_owned());
+        }
+        caller
+    }
+
+    /// The same caller, with its role for the forks of its stacks' rehearsals, while they run or are kept. A
+    /// stack that only has such a name is not included.
+    #[must_use]
+    pub fn with_rehearsals(&self, state: &Snapshot) -> Self {
+        let mut caller = self.clone();
+        for rehearsal in state.rehearsals() {
+            let fork = rehearsal.fork();
+            if (rehearsal.is_active() || rehearsal.keeps_fork)
+                && self.rights.stacks.contains(&rehearsal.stack)
+                && rehearsal.owns(state.fork_of(&fork))
+            {
+                caller = caller.with_stack(&fork);
+            }
+        }
+        caller
     }
 }
 

@@ -7,7 +7,7 @@ use swarm_types::TaskId;
 use swarm_types::text::ellipsis;
 use tokio::time::timeout;
 
-use crate::{Client, ClientError, LogPart, LogQuery, WholeLines};
+use crate::{Client, ClientError, LogAddresses, LogPart, LogQuery, WholeLines};
 
 /// Maximum number of lines. PostgreSQL's error about its data directory has about 30, and begins with the reason.
 const LINES: u64 = 40;
@@ -21,16 +21,30 @@ const LOGS_TIMEOUT: Duration = Duration::from_secs(3);
 impl Client {
     /// The last output lines of a task. Empty if its node does not answer in time.
     pub fn last_output(&self, task: TaskId) -> BoxFuture<'_, Vec<String>> {
+        self.last_output_at(task, LogAddresses::default())
+    }
+
+    /// As [`Self::last_output`], for a task that the managers may have removed.
+    pub(crate) fn last_output_at(
+        &self,
+        task: TaskId,
+        addresses: LogAddresses,
+    ) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
-            match timeout(LOGS_TIMEOUT, self.last_lines(task)).await {
+            match timeout(LOGS_TIMEOUT, self.last_lines(task, addresses)).await {
                 Ok(Ok(lines)) => lines,
                 _ => Vec::new(),
             }
         })
     }
 
-    async fn last_lines(&self, task: TaskId) -> Result<Vec<String>, ClientError> {
-        let query = LogQuery { tasks: vec![task], tail: Some(LINES), ..LogQuery::default() };
+    async fn last_lines(
+        &self,
+        task: TaskId,
+        addresses: LogAddresses,
+    ) -> Result<Vec<String>, ClientError> {
+        let query =
+            LogQuery { tasks: vec![task], tail: Some(LINES), addresses, ..LogQuery::default() };
         let mut logs = self.logs(&query).await?;
         let mut whole = WholeLines::default();
         let mut lines = Vec::new();

@@ -138,8 +138,8 @@ pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
-    DeployOutcome, ImageLookup, RestoreOutcome, RestoreStack, SpecChange, StackChange, StackError,
-    StackRemoval, StackStep, WriteMode, stack_state,
+    DeployOutcome, ImageLookup, RehearsalOptions, RehearsalProgress, RestoreOutcome, RestoreStack,
+    SpecChange, StackChange, StackError, StackRemoval, StackStep, WriteMode, stack_state,
 };
 pub use stored_logs::{LogAddresses, LogFilter, StoredLog, StoredLogs};
 pub use swarm_proto::RefusalCode;

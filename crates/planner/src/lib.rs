@@ -8,7 +8,7 @@
 //! [`round()`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
 //! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
-//! service, including updates; schedule; ask for verdicts; drive deployments; keep the proxy. Each task is decided on at most once in a round. A round with
+//! service, including updates; schedule; ask for verdicts; drive deployments and rehearsals; keep the proxy. Each task is decided on at most once in a round. A round with
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
@@ -35,6 +35,7 @@
 //! | `deployment` | releases and rollbacks of stacks |
 //! | `timeline` | the earlier state to which each volume goes back |
 //! | `admission` | entry point for new specs |
+//! | `rehearsal` | releases and backups that are tried on a fork |
 //! | `round` | entry point for the leader: runs the stages for what has changed |
 //! | `problems` | entry point for what is wrong, and for the forecast of a host's loss |
 //!
@@ -97,6 +98,7 @@ mod orchestrate;
 mod plan;
 mod problems;
 mod proxy;
+mod rehearsal;
 mod restore;
 mod review;
 mod round;
@@ -138,6 +140,11 @@ pub use problems::{cluster_backup_faults, problems};
 pub use proxy::requests::RequestSeries;
 pub use proxy::route_status::{add_requests, route_statuses};
 pub use proxy::{ProxyRefusal, check_proxy};
+pub use rehearsal::refusal::RehearsalRefusal;
+pub use rehearsal::start::{
+    RehearsalRequest, check_rehearsal_turn, rehearsal_without_fork, rehearse_release,
+    start_rehearsal,
+};
 pub use restore::{
     RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
     catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,

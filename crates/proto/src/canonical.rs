@@ -8,6 +8,7 @@ use prost::Message;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::folder::FolderTie;
+use swarm_types::rehearsal::Rehearsal;
 use swarm_types::{
     ClusterTime, Object, PageSession, PastChange, RememberedRequest, Task, Template,
 };
@@ -73,6 +74,12 @@ pub fn backup_status(status: &ClusterBackupStatus) -> Bytes {
 #[must_use]
 pub fn folder_tie(tie: &FolderTie) -> Bytes {
     write(Wire::FolderTie(tie.into()))
+}
+
+/// The latest rehearsal of a stack.
+#[must_use]
+pub fn rehearsal(rehearsal: &Rehearsal) -> Bytes {
+    write(Wire::Rehearsal(rehearsal.into()))
 }
 
 /// The time of the state.

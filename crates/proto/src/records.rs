@@ -152,6 +152,7 @@ impl RecordEncoder {
             Record::PageSession(it) => Wire::PageSession(it.as_ref().into()),
             Record::BackupStatus(it) => Wire::BackupStatus(it.as_ref().into()),
             Record::FolderTie(it) => Wire::FolderTie(it.as_ref().into()),
+            Record::Rehearsal(it) => Wire::Rehearsal(it.as_ref().into()),
             Record::Request(request) => Wire::Request(request.into()),
             Record::PastChange(change) => Wire::PastChange(change.into()),
         };
@@ -259,6 +260,7 @@ impl RecordDecoder {
                 return Ok(Some(Record::PageSession(boxed(it, "page_session")?)));
             }
             Wire::FolderTie(it) => return Ok(Some(Record::FolderTie(boxed(it, "folder_tie")?))),
+            Wire::Rehearsal(it) => return Ok(Some(Record::Rehearsal(boxed(it, "rehearsal")?))),
             Wire::BackupStatus(it) => {
                 return Ok(Some(Record::BackupStatus(boxed(it, "backup_status")?)));
             }

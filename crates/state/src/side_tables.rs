@@ -44,7 +44,12 @@ impl SideTables {
         let status = self.backup_status.iter().map(canonical::backup_status);
         let ties = self.folder_ties.iter().map(canonical::folder_tie);
         let rehearsals = self.rehearsals.iter().map(canonical::rehearsal);
-        alerts.chain(sessions).chain(status).chain(ties).chain(rehearsals).map(|bytes| Sum::of(&bytes))
+        alerts
+            .chain(sessions)
+            .chain(status)
+            .chain(ties)
+            .chain(rehearsals)
+            .map(|bytes| Sum::of(&bytes))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::fork::Fork;
 use crate::spec::Annotations;
 use crate::{ClusterTime, RequestId, TaskId, Timestamp};
 
@@ -22,7 +23,7 @@ pub fn is_rehearsal_fork(service: &Annotations) -> bool {
     service.fields.fork.as_ref().is_some_and(|fork| service.stack() == fork_name(&fork.source))
 }
 
-/// The latest rehearsal of one stack and trigger. At most one in the cluster [is active](Self::is_active).
+/// The latest rehearsal of one stack and trigger. At most one in the cluster lacks its verdict.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rehearsal {
     /// The request that started it.
@@ -36,7 +37,7 @@ pub struct Rehearsal {
     pub version: u64,
     /// How far it has come.
     pub phase: Phase,
-    /// When the phase ends at the latest.
+    /// When the phase ends at the latest. A cleanup continues after it, but no longer holds up other stacks.
     pub deadline: ClusterTime,
     /// How long the fork's deployments may make no progress, and how long the checks may take.
     pub progress_deadline: Duration,
@@ -69,6 +70,12 @@ impl Rehearsal {
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.phase != Phase::Ended
+    }
+
+    /// Whether the stack with its fork's name, which has the record `fork`, is still a fork of its stack.
+    #[must_use]
+    pub fn owns(&self, fork: Option<&Fork>) -> bool {
+        fork.is_some_and(|fork| fork.source == self.stack)
     }
 }
 

@@ -73,6 +73,24 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ForgetDeploymentsRequest| {
             cx.authorize(Change(&it.stack))
         })),
+    Call::new("Control/StartRehearsal", Deployer)
+        .audit(|_, bytes| of(bytes, |it: v1::StartRehearsalRequest| {
+            audit::deploy(it.stack, it.data.is_none())
+        }))
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::StartRehearsalRequest| {
+            cx.authorize(Change(&it.stack))
+        })),
+    Call::new("Control/RehearseRelease", Deployer)
+        .audit(|_, bytes| of(bytes, |it: v1::RehearseReleaseRequest| {
+            Subject::new(it.deploy.and_then(|it| it.stack).unwrap_or_default().name)
+        }))
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::RehearseReleaseRequest| {
+            requests::deploy(cx, it.deploy.get_or_insert_default())
+        })),
+    Call::new("Control/ListRehearsals", Viewer)
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListRehearsalsResponse| {
+            it.rehearsals.retain(|rehearsal| cx.reads(&rehearsal.stack))
+        })),
     Call::new("Control/RemoveStackServices", Deployer)
         .audit(|_, bytes| of(bytes, |it: v1::RemoveStackServicesRequest| Subject::new(it.stack)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveStackServicesRequest| {

@@ -8,6 +8,7 @@
 mod changelog;
 mod deploy;
 mod deployments;
+mod rehearsal;
 mod remove;
 mod restore;
 mod run_state;
@@ -21,6 +22,7 @@ use crate::{Client, ClientError, Consistency, ServiceRow};
 
 pub use changelog::{SpecChange, StackChange};
 pub use deploy::{DeployOutcome, ImageLookup, WriteMode};
+pub use rehearsal::{RehearsalOptions, RehearsalProgress};
 pub use remove::StackRemoval;
 pub use restore::{RestoreOutcome, RestoreStack};
 pub use run_state::stack_state;

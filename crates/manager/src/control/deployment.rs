@@ -164,7 +164,7 @@ impl Control {
 
     /// Writes the new secrets and configs as unused versions if one entry has no room for them. Returns
     /// whether it did.
-    async fn upload_large_payloads(
+    pub(super) async fn upload_large_payloads(
         &self,
         snapshot: &Snapshot,
         changes: &[Change],

@@ -23,6 +23,7 @@ pub(crate) mod page_session;
 mod payload;
 mod problem;
 mod read;
+mod rehearsal;
 mod removal;
 mod retry;
 mod root_rotation;

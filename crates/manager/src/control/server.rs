@@ -94,6 +94,32 @@ impl v1::control_server::Control for Control {
         call.run(|id, stack, _| self.forget(id, stack)).await
     }
 
+    async fn start_rehearsal(
+        &self,
+        request: Request<v1::StartRehearsalRequest>,
+    ) -> Answer<v1::RehearsalResponse> {
+        let writes = request.get_ref().data.is_some();
+        let call = self.call(request, |it| unnamed(&it.request_id));
+        let call = call.with_stored_specs().replicated(writes);
+        call.run(|id, _, request| self.begin_rehearsal(id, request)).await
+    }
+
+    async fn rehearse_release(
+        &self,
+        request: Request<v1::RehearseReleaseRequest>,
+    ) -> Answer<v1::RehearsalResponse> {
+        let call = self.call(request, |it| unnamed(&it.request_id));
+        call.run(|id, _, request| self.release_on_fork(id, request)).await
+    }
+
+    async fn list_rehearsals(
+        &self,
+        request: Request<v1::ListRehearsalsRequest>,
+    ) -> Answer<v1::ListRehearsalsResponse> {
+        self.caller(&request)?;
+        self.rehearsals(request.into_inner()).await.map(Response::new)
+    }
+
     async fn remove_stack_services(
         &self,
         request: Request<v1::RemoveStackServicesRequest>,

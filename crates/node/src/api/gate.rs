@@ -194,6 +194,13 @@ impl Gate {
         caller: Arc<Caller>,
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
+        // Added here, because these rights come and go without ending the caller's open calls.
+        let caller = match self.manager() {
+            Some(manager) if !caller.is_admin() => {
+                Arc::new(caller.with_rehearsals(&manager.raft().snapshot()))
+            }
+            _ => caller,
+        };
         let call = swarm_access::call(request.uri().path());
         // First, because the filters encode the message again.
         let request = swarm_proto::version::strict(request);

@@ -106,9 +106,9 @@ fn can_reach(service: &Service, other: &Service) -> bool {
 /// count, so two services that keep crashing do not excuse each other.
 fn first_healthy_at(view: &Snapshot, service: &Service) -> Option<ClusterTime> {
     let slots = ServiceSlots::of(view, service);
-    let only_runs_on_schedule = service.spec.is_scheduled() && !service.blocks_release();
+    let runs_later = service.spec.is_scheduled() || service.spec.is_check();
     // There is no task to wait for, so the service counts as healthy from the beginning.
-    if slots.desired == 0 || only_runs_on_schedule {
+    if slots.desired == 0 || runs_later && !service.blocks_release() {
         return Some(ClusterTime::default());
     }
     // A task that still awaits its verdict has no time yet, and drops out.

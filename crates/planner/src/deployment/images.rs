@@ -169,7 +169,7 @@ fn promoted<'v>(
 /// The spec that a service has in the release that its stack runs. That is usually its current spec. However, a
 /// rollback leaves the newer spec of a job in place, so a job's released spec comes from the earlier
 /// deployments. `None` for a job that only a rolled back release had.
-pub(super) fn released_spec<'v>(
+pub(crate) fn released_spec<'v>(
     view: &'v Snapshot,
     service: &'v Service,
 ) -> Option<&'v ServiceSpec> {

@@ -143,7 +143,7 @@ fn image_orders(view: &Snapshot, stack: &str) -> Vec<Change> {
 }
 
 /// The spec that a service of a fork's source had at the time of the data.
-pub(super) fn spec_at_fork(
+pub(crate) fn spec_at_fork(
     view: &Snapshot,
     request: &ForkRequest,
     service: &str,

@@ -32,7 +32,7 @@ use crate::volumes::history::stack_revision;
 const PROXY_LABEL_PREFIXES: [&str; 2] = ["traefik.", "caddy"];
 
 /// A placeholder in the name of a volume.
-const SERVICE_NAME: &str = "{{.Service.Name}}";
+pub(crate) const SERVICE_NAME: &str = "{{.Service.Name}}";
 
 /// Rewrites a deploy if its stack is a fork, or becomes one. Returns warnings.
 pub(crate) fn rewrite_stack(

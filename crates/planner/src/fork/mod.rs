@@ -8,7 +8,7 @@
 pub(crate) mod copies;
 mod current;
 pub(crate) mod files;
-mod names;
+pub(crate) mod names;
 mod payloads;
 pub(crate) mod refusal;
 

@@ -5,14 +5,14 @@ use swarm_types::volume_names::folder_copy_name;
 
 /// Translates names between a fork and its source.
 #[derive(Clone, Copy)]
-pub(super) struct Names<'a> {
-    pub(super) fork: &'a str,
-    pub(super) source: &'a str,
+pub(crate) struct Names<'a> {
+    pub(crate) fork: &'a str,
+    pub(crate) source: &'a str,
 }
 
 impl Names<'_> {
     /// The fork's name for an object of the files or of the source.
-    pub(super) fn in_fork(self, name: &str) -> String {
+    pub(crate) fn in_fork(self, name: &str) -> String {
         if self.is_own(name) {
             return name.to_owned();
         }

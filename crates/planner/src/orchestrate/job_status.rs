@@ -3,6 +3,7 @@
 //! The result is stored because the tasks of a run are soon deleted as history.
 
 use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
+use swarm_types::rehearsal::Phase;
 use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Timestamp};
 
 use super::scheduled_runs;
@@ -35,6 +36,13 @@ pub(super) enum Next {
 /// job's tasks.
 pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run) -> Next {
     let Some(stored) = service.job else { return Next::Continue };
+    // Whatever its status says, a check starts no task outside the last step of a rehearsal.
+    if service.spec.is_check() {
+        let rehearsal = builder.view.rehearsal_on(service.spec.annotations.stack());
+        if rehearsal.is_none_or(|rehearsal| rehearsal.phase != Phase::Checking) {
+            return Next::Wait;
+        }
+    }
     let has_run = stored.started_at().is_some();
     let mut updated = stored;
     if has_run && let Some(outcome) = outcome(builder, service, &stored, run) {

@@ -67,6 +67,8 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(requests::problems(view, observed));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));
+    // The failure of a rehearsal's fork is its result, which the record reports.
+    all.retain(|problem| view.rehearsal_on(&problem.stack).is_none());
     expected::drop_symptoms(view, observed, &statuses, &mut all);
     repository::link(&mut all);
     drill::revise(view, &mut all);

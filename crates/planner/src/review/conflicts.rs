@@ -164,6 +164,7 @@ impl Review {
             check_route_port(old, spec),
             fixed_addresses::check(view, old, new),
             old.map_or(Ok(()), |old| check_scheduled_job(view, old, spec)),
+            super::checks::review(view, old, spec),
         ] {
             self.record("service", name, checked.map(|()| Notices::default()));
         }

@@ -3,6 +3,7 @@
 //! Admission reviews what users submit. Updates and deployments review their automatic rollbacks, and get
 //! warnings in place of refusals. All checks see only the [`effect`] of the changes. Start in [`conflicts`].
 
+mod checks;
 pub(crate) mod conflicts;
 mod data_paths;
 pub(crate) mod effect;

@@ -77,6 +77,20 @@ pub enum SpecConflict {
         /// The cause, as a text for the user.
         why: String,
     },
+    /// A service would wait for a rehearsal's check.
+    #[error(
+        "service {service} depends on {check}, which is a check and runs only at the end of a \
+         rehearsal: remove that dependency"
+    )]
+    AwaitsCheck {
+        /// The waiting service's name.
+        service: String,
+        /// The check's name.
+        check: String,
+    },
+    /// A user orders a run of a rehearsal's check.
+    #[error("a check runs only in a rehearsal: start one with `swarm up --rehearse --dry-run`")]
+    RunsCheck,
     /// Several tasks would share a macvlan address.
     #[error(
         "address {address} of the macvlan network {network} can serve only one task: keep one \

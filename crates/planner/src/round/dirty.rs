@@ -74,9 +74,9 @@ pub struct Dirty {
     // Names of services whose volumes may refuse the image of a waiting task now.
     guarded: BTreeSet<String>,
     volume_wakes: BTreeMap<VolumeId, ClusterTime>,
-    // A deployment may go on or end.
+    // A deployment or a rehearsal may go on or end.
     deployments: bool,
-    // When to plan the deployments without an event; `None` if none is active.
+    // When to plan the deployments and rehearsals without an event; `None` if none is active.
     deployment_wake: Option<ClusterTime>,
     // Stacks with a new deployment, which may release their cancelled jobs.
     stacks: BTreeSet<String>,
@@ -164,11 +164,12 @@ impl Dirty {
         if let Some(node_set) = &mut self.node_set {
             node_set.note(batch);
         }
-        // Any change may upset the balance of the nodes, or let an active deployment continue.
+        // Any change may upset the balance of the nodes.
         if !batch.events.is_empty() {
             self.comparison.request();
-            self.deployments |= self.deployment_wake.is_some();
         }
+        // Any entry may let an active deployment or rehearsal continue. The write of a rehearsal has no event.
+        self.deployments |= self.deployment_wake.is_some();
         for event in &batch.events {
             self.update_globals(event);
             self.wake_on_release(event);

@@ -19,7 +19,8 @@ use crate::plan::builder::{PlanBuilder, UnmetDependency};
 use crate::stack_removal;
 use crate::volumes::operations::release_point;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, orchestrate, proxy, restore, schedule, volumes,
+    Dirty, Plan, Scope, allocate, deployment, orchestrate, proxy, rehearsal, restore, schedule,
+    volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -76,7 +77,9 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     dirty.verdicts.plan(&mut builder);
     let requests = std::mem::take(&mut dirty.requests);
     if work.deployments {
-        dirty.wake_deployments(deployment::drive::plan(&mut builder, &requests));
+        let deployments = deployment::drive::plan(&mut builder, &requests);
+        let rehearsals = rehearsal::drive::plan(&mut builder);
+        dirty.wake_deployments(deployments.into_iter().chain(rehearsals).min());
     }
     // Last, because the other groups expect the present spec of the proxy.
     proxy::plan(&mut builder);

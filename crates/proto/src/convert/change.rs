@@ -80,6 +80,7 @@ changes! {
         SetCluster "set_cluster",
         SetBackupStatus "set_backup_status",
         SetFolderTie "set_folder_tie",
+        SetRehearsal "set_rehearsal",
         CreateNode "create_node",
         CreateService "create_service",
         CreateNetwork "create_network",

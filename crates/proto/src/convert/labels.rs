@@ -34,6 +34,7 @@ mirror!(LabelFields {
     placeholder_binds: same,
     shared_folders: same,
     macvlan_parents: same,
+    is_rehearsal_check: same,
     keeps_unhealthy: same,
     readiness: maybe,
     compose_volumes: same,

@@ -22,6 +22,7 @@ mod object_id;
 mod principal;
 mod problem;
 mod refusal;
+mod rehearsal;
 mod requests;
 mod route;
 mod secret;

@@ -107,7 +107,7 @@ mirror!(SupersededCopy {
     joins_history: same,
     is_unfinished: same
 });
-mirror!(ObsoleteCopy { name: same, copy: id, snapshot: same, keep_as: maybe });
+mirror!(ObsoleteCopy { name: same, copy: maybe_id, snapshot: same, keep_as: maybe });
 mirror!(LostWrites { node: id } as { since_ns = since: time, until_ns = until: time });
 mirror!(VolumeJob {
     id: id,

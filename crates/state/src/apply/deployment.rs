@@ -76,9 +76,10 @@ impl Txn {
             let mut services = self.tables.services.into_iter();
             !services.any(|(_, service)| service.spec.annotations.stack() == *stack)
         };
-        let deployments =
-            stacks.into_iter().filter(is_empty).flat_map(|stack| self.tables.deployments_of(stack));
+        let empty: Vec<String> = stacks.into_iter().filter(is_empty).map(str::to_owned).collect();
+        let deployments = empty.iter().flat_map(|stack| self.tables.deployments_of(stack));
         let ids: Vec<DeploymentId> = deployments.map(|it| it.id).collect();
+        empty.iter().for_each(|stack| self.forget_rehearsals(stack));
         ids.into_iter().try_for_each(|id| self.remove::<Deployment>(id))
     }
 

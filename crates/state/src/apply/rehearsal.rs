@@ -15,10 +15,16 @@ impl Txn {
         if new.version.checked_sub(1) != Some(stored.map_or(0, |old| old.version)) {
             return invalid(format!("the rehearsal of stack {} has changed", new.stack));
         }
-        // A record that only reports a verdict may be written beside the active one, but not over it.
-        let takes_turn = new.is_active() || stored.is_some_and(Rehearsal::is_active);
-        if let Some(other) = all.iter().find(|old| old.is_active() && old.id != new.id)
-            && takes_turn
+        if stored.is_some_and(|old| old.is_active() && old.id != new.id) {
+            return invalid(format!("stack {} is being rehearsed", new.stack));
+        }
+        // A record that only reports a verdict needs no turn, and neither does a cleanup.
+        let is_in_the_way = |old: &&Rehearsal| {
+            let needs_fork = old.outcome.is_none() || old.stack == new.stack && old.is_active();
+            needs_fork && (&old.stack, old.trigger) != (&new.stack, new.trigger)
+        };
+        if new.outcome.is_none()
+            && let Some(other) = all.iter().find(is_in_the_way)
         {
             return invalid(format!("stack {} is being rehearsed", other.stack));
         }
@@ -28,10 +34,25 @@ impl Txn {
         });
         Ok(())
     }
+
+    /// Forgets what rehearsals have shown about a removed stack, so that a later one of that name doesn't inherit
+    /// it. A record stays while its fork may exist.
+    pub(super) fn forget_rehearsals(&mut self, stack: &str) {
+        if self.tables.side.rehearsals.iter().all(|it| it.stack != stack) {
+            return;
+        }
+        self.tables.edit_side(|side| {
+            side.rehearsals.retain(|it| it.stack != stack || it.is_active() || it.keeps_fork);
+            for rehearsal in side.rehearsals.iter_mut().filter(|it| it.stack == stack) {
+                rehearsal.last_success = None;
+            }
+        });
+    }
 }
 
 impl Snapshot {
-    /// The latest rehearsal of each stack and trigger, sorted by both. A record outlives its stack.
+    /// The latest rehearsal of each stack and trigger, sorted by both. A record with a fork may outlive
+    /// its stack.
     #[must_use]
     pub fn rehearsals(&self) -> &[Rehearsal] {
         &self.tables().side.rehearsals
@@ -43,15 +64,15 @@ impl Snapshot {
         self.rehearsals().iter().find(|it| it.stack == stack && it.trigger == trigger)
     }
 
-    /// The rehearsal that runs or removes its fork. There is at most one.
+    /// The rehearsal that runs, or else one that removes its fork.
     #[must_use]
     pub fn active_rehearsal(&self) -> Option<&Rehearsal> {
-        self.rehearsals().iter().find(|it| it.is_active())
+        self.rehearsals().iter().filter(|it| it.is_active()).min_by_key(|it| it.phase)
     }
 
-    /// The active rehearsal, if `stack` is its fork.
+    /// The active rehearsal whose fork is `stack`.
     #[must_use]
     pub fn rehearsal_on(&self, stack: &str) -> Option<&Rehearsal> {
-        self.active_rehearsal().filter(|it| it.fork() == stack)
+        self.rehearsals().iter().find(|it| it.is_active() && it.fork() == stack)
     }
 }

@@ -25,6 +25,8 @@ impl Txn {
         let job = service.spec.mode.is_job().then(|| {
             if service.spec.is_scheduled() {
                 self.new_schedule(JobStatus::default())
+            } else if service.spec.is_check() {
+                JobStatus::default()
             } else {
                 self.new_run(0, JobStatus::default())
             }
@@ -124,7 +126,13 @@ impl Txn {
     /// due, or when `force_update` changes; the end of its schedule starts no run either.
     fn next_run(&self, old: &Service, spec: &ServiceSpec) -> Option<JobStatus> {
         let iteration = old.job.map_or(0, |job| job.iteration.saturating_add(1));
-        let is_forced = spec.task.force_update != old.spec.task.force_update;
+        // Only a rehearsal orders the run of a check.
+        if spec.is_check() {
+            return Some(JobStatus { iteration, ..JobStatus::default() });
+        }
+        // A former check has never run.
+        let becomes_job = old.spec.is_check() && !spec.is_scheduled();
+        let is_forced = spec.task.force_update != old.spec.task.force_update || becomes_job;
         let is_same_work = || {
             total_completions(&old.spec) == total_completions(spec)
                 && old.runs_alike(&old.spec, spec)

@@ -66,6 +66,8 @@ pub struct LabelFields {
     pub schedule: Option<ScheduleSpec>,
     /// The longest time of a job's run.
     pub job_timeout: Option<Duration>,
+    /// The job is a [rehearsal](crate::rehearsal)'s check, and runs nowhere else.
+    pub is_rehearsal_check: bool,
     /// The [disruption budget](crate::disruption) of a service, in members.
     pub max_unavailable: Option<u64>,
     /// Tasks of other stacks resolve the short name and the aliases of the service.

@@ -363,6 +363,14 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| some(&mut it.job_timeout, duration(text, Duration::from_nanos(1))),
     },
     Label {
+        key: crate::rehearsal::CHECK_LABEL,
+        kinds: &[Service, Container],
+        value: "true or false",
+        field: "is_rehearsal_check",
+        effect: "The job checks the fork at the end of each rehearsal, and runs nowhere else.",
+        set: |it, _, text| set(&mut it.is_rehearsal_check, text.parse().ok()),
+    },
+    Label {
         key: crate::disruption::MAX_UNAVAILABLE_LABEL,
         kinds: &[Service],
         value: "a number above zero",

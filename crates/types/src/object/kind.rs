@@ -20,7 +20,7 @@ pub enum ServiceKind {
     /// It does its work once: a job, a migration or an init container. Any other spec would run that work
     /// again, so a rollback leaves it alone.
     OneShot,
-    /// It exits and runs again later, on a schedule or after a long restart delay.
+    /// It exits and runs again later, on a schedule, in rehearsals, or after a long restart delay.
     Periodic,
 }
 
@@ -35,7 +35,7 @@ impl ServiceKind {
         let monitor = spec.update.as_ref().map_or(UPDATE_MONITOR, |it| it.monitor);
         let restarts_at_once =
             spec.restarts_after_success() && spec.task.restart.delay <= monitor.max(RESTART_DELAY);
-        if spec.is_scheduled() {
+        if spec.is_scheduled() || spec.is_check() {
             Self::Periodic
         } else if spec.mode.is_job() {
             Self::OneShot

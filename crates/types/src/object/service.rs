@@ -159,10 +159,12 @@ impl Service {
         self.kind == ServiceKind::OneShot && (self.is_awaited || self.spec.mode.is_job())
     }
 
-    /// True for a job that an update does not run: it has a schedule, or had one since its last run.
+    /// True for a job that an update does not run: it has a schedule, had one since its last run, or is a
+    /// rehearsal's check.
     #[must_use]
     pub fn waits_for_schedule(&self) -> bool {
-        self.job.is_some_and(|job| job.scheduled_until != Timestamp::default())
+        self.spec.is_check()
+            || self.job.is_some_and(|job| job.scheduled_until != Timestamp::default())
     }
 
     /// Number of tasks that the present run of a replicated job has to complete; 0 for other services.

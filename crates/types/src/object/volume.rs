@@ -11,6 +11,7 @@ use super::lease::VolumeLease;
 use super::volume_image::{ImageGuard, ImageRecord};
 use super::volume_operation::{Operation, OperationKind, OperationPhase, VolumeActivity};
 use crate::spec::Annotations;
+use crate::volume_names::original;
 use crate::volume_policy::{SHARED_LABEL, VolumePolicy};
 use crate::{CopyId, NodeId, VolumeId};
 
@@ -136,6 +137,17 @@ impl Volume {
             CurrentCopy::Initial | CurrentCopy::Recorded { .. } => Some(self.name()),
         };
         self.scope == VolumeScope::Single && (home, current_name) != (Some(node), Some(name))
+    }
+
+    /// True for any copy of this volume: the current one, an old or unfinished one, or that of one node.
+    #[must_use]
+    pub fn has_copy(&self, copy: &ReportedVolume) -> bool {
+        let is_named = copy.name == self.name() || original(&copy.name) == Some(self.name());
+        // The mark of a copy that has not become current may name no volume yet.
+        match copy.mark {
+            Some(mark) if mark.volume != VolumeId::MIN => mark.volume == self.id,
+            _ => is_named && !copy.is_unmanaged,
+        }
     }
 
     /// The role of the volume `name` on `node` for this volume; `None` if it has none.

@@ -61,8 +61,8 @@ impl AnnouncedPause {
 pub struct ObsoleteCopy {
     /// Its name on the node.
     pub name: String,
-    /// The id in its mark.
-    pub copy: CopyId,
+    /// The id in its mark; `None` for a copy without one, such as of a rehearsal's `per-node` volume.
+    pub copy: Option<CopyId>,
     /// If not empty, the node keeps a copy that has changed since this snapshot.
     pub snapshot: String,
     /// If set, the node first adds the copy to the history, as this snapshot.

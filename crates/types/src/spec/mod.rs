@@ -98,9 +98,14 @@ impl Annotations {
     }
 
     /// The name under which nodes record that a service may use a private image. The services of a stack
-    /// share it.
+    /// share it, and so do those of its rehearsals.
     #[must_use]
     pub fn image_owner(&self) -> String {
+        if let Some(fork) = &self.fields.fork
+            && crate::rehearsal::is_rehearsal_fork(self)
+        {
+            return format!("stack/{}", fork.source);
+        }
         match self.stack() {
             "" => format!("service/{}", self.name),
             stack => format!("stack/{stack}"),

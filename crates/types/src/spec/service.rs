@@ -44,6 +44,12 @@ impl ServiceSpec {
         self.mode.is_job() && self.annotations.fields.schedule.is_some()
     }
 
+    /// True for a job that runs only at the end of a [rehearsal](crate::rehearsal).
+    #[must_use]
+    pub fn is_check(&self) -> bool {
+        self.mode.is_job() && self.annotations.fields.is_rehearsal_check
+    }
+
     /// The times of its runs; `None` without a schedule.
     #[must_use]
     pub fn schedule(&self) -> Option<Schedule> {

@@ -268,6 +268,8 @@ impl NodeVolumes {
     async fn remove_obsolete_copy(&self, obsolete: &ObsoleteCopy) -> Result<(), CopyFailure> {
         let ObsoleteCopy { name, copy, snapshot, keep_as } = obsolete;
         self.check_only_tasks(name).await?;
+        // A copy without a mark has only its name.
+        let Some(copy) = copy else { return Ok(self.runtime.remove_volume(name).await?) };
         if let Some(about) = keep_as {
             self.runtime.retire_copy(name, *copy, about.clone()).await?;
         } else if snapshot.is_empty() {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use swarm_types::fault::RolloutFault;
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::Step;
@@ -27,6 +28,7 @@ impl<'v> Step<'v> {
         }
         let limit = self.deployment.progress_deadline.saturating_add(self.longest_pause());
         let since = self.status.progressed_at.max(self.deployment.meta.created_at);
+        let since = since.max(self.data_copied_at());
         let due_at = since.after(limit).max(self.watched_until);
         if due_at > self.now {
             self.wake = self.wake.min(due_at);
@@ -37,6 +39,21 @@ impl<'v> Step<'v> {
             let cause = self.health(service).waits_for(self.now).map(Box::new);
             self.fail(position, RolloutFault::NoProgress { deadline, cause });
         }
+    }
+
+    /// When the fork of a rehearsal got its data, or now while it still waits for it. A large backup may take
+    /// longer than the deadline. 0 for any other stack.
+    fn data_copied_at(&self) -> ClusterTime {
+        let stack = self.deployment.stack();
+        if self.view.rehearsal_on(stack).is_none() {
+            return ClusterTime::default();
+        }
+        let volumes = self.view.volumes_with_prefix(stack).filter(|volume| volume.stack == stack);
+        let ends = volumes.filter_map(|volume| match volume.operation() {
+            Some(_) => Some(self.now),
+            None => Some(volume.activity.outcome(OperationKind::Restore)?.ended_at),
+        });
+        ends.max().unwrap_or_default()
     }
 
     /// The longest pause that the update or rollback of a pending service makes between two batches.

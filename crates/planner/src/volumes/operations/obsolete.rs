@@ -12,6 +12,7 @@ use swarm_types::object::old_copy::SupersededCopy;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume};
 use swarm_types::object::volume_job::ObsoleteCopy;
 use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeActivity};
+use swarm_types::rehearsal::Phase;
 use swarm_types::{NodeId, Volume};
 
 use crate::volumes::locate::is_readable;
@@ -30,7 +31,34 @@ pub fn obsolete_copies(view: &Snapshot, node: NodeId) -> Vec<ObsoleteCopy> {
         return Vec::new();
     }
     let copies = view.node(&node).into_iter().flat_map(|it| &it.volumes);
-    copies.filter_map(|copy| obsolete(view, node, copy)).collect()
+    let rehearsed = rehearsed_volumes(view);
+    let order = |copy: &ReportedVolume| {
+        if !rehearsed.iter().any(|volume| volume.has_copy(copy)) {
+            return obsolete(view, node, copy);
+        }
+        let name = copy.name.clone();
+        let copy = copy.mark.map(|mark| mark.id);
+        Some(ObsoleteCopy { name, copy, snapshot: String::new(), keep_as: None })
+    };
+    copies.filter_map(order).collect()
+}
+
+/// The volumes that rehearsals are done with. Every copy of them is removed, also the current one.
+fn rehearsed_volumes(view: &Snapshot) -> Vec<&Volume> {
+    let mut found = Vec::new();
+    for rehearsal in view.rehearsals().iter().filter(|it| it.phase == Phase::Cleaning) {
+        let fork = rehearsal.fork();
+        if !rehearsal.owns(view.fork_of(&fork)) || view.services_in(&fork).next().is_some() {
+            continue;
+        }
+        for volume in view.volumes_with_prefix(&fork).filter(|volume| volume.stack == fork) {
+            let is_mounted = view.tasks_mounting(volume.name()).any(|task| task.may_run());
+            if !is_mounted && volume.operation().is_none() {
+                found.push(volume.as_ref());
+            }
+        }
+    }
+    found
 }
 
 /// The order to remove a copy that the node reports; `None` while it must stay.
@@ -62,7 +90,7 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     let keep_as = if record.joins_history { Some(replaced(volume, copy)?) } else { None };
     Some(ObsoleteCopy {
         name: copy.name.clone(),
-        copy: mark.id,
+        copy: Some(mark.id),
         snapshot: record.snapshot.clone(),
         keep_as,
     })

@@ -148,6 +148,7 @@ cases! {
         |from| Change::ResetVolume(from.draw()),
         |from| Change::RemoveVolume(from.draw()),
         |from| Change::SetFolderTie(from.draw()),
+        |from| Change::SetRehearsal(from.draw()),
         |from| Change::ReportVolumes {
             node: from.draw(), session: from.draw(), volumes: from.draw(), pool: from.draw()
         },
@@ -179,6 +180,7 @@ cases! {
         |from| Record::PageSession(from.draw()),
         |from| Record::BackupStatus(from.draw()),
         |from| Record::FolderTie(from.draw()),
+        |from| Record::Rehearsal(from.draw()),
         |from| Record::Request(from.draw()),
         |from| Record::PastChange(from.draw()),
     ]

@@ -28,6 +28,7 @@ use swarm_types::object::volume_operation::*;
 use swarm_types::object::volume_restore::{Restore, StackRestore};
 use swarm_types::problem::Severity;
 use swarm_types::provenance::{Commit, Provenance};
+use swarm_types::rehearsal::{JobRun, Outcome, Phase, Rehearsal, Success, Trigger, Verdict};
 use swarm_types::route::requests::{RequestWatch, Tally};
 use swarm_types::verdict::{PastFailure, TaskVerdict};
 use swarm_types::{
@@ -120,6 +121,13 @@ fields! {
     }
     RunResult { iteration, outcome, ended_at, failures, succeeded_at }
     Gap { after, until }
+    Rehearsal {
+        id, stack, trigger, version, phase, deadline, progress_deadline, keeps_fork, started_at, data_at,
+        empty_volumes, migrations, checks, outcome, last_success
+    }
+    Outcome { verdict, cause, service, task, ended_at }
+    Success { verdict, ended_at, took, data_at, empty_volumes }
+    JobRun { name, took, has_succeeded }
     FolderTie { stack, service, node, hostname, folders, image, known_as }
     HostFolder { path, target, is_writable, is_device }
     Task {
@@ -272,6 +280,12 @@ cases! {
         |from| Object::User(from.draw()),
         |from| Object::Certificate(from.draw()),
     ]
+    Trigger [|_| Trigger::Release, |_| Trigger::Backup]
+    Phase [
+        |_| Phase::Starting, |_| Phase::Ready, |_| Phase::Releasing, |_| Phase::Checking,
+        |_| Phase::Cleaning, |_| Phase::Ended,
+    ]
+    Verdict [|_| Verdict::Verified, |_| Verdict::Started, |_| Verdict::Failed, |_| Verdict::CannotRehearse]
     CertificateSource [
         |_| CertificateSource::Acme, |_| CertificateSource::Internal, |_| CertificateSource::Secret,
     ]

@@ -36,7 +36,7 @@ fields! {
     ErrorLimit { basis_points, watch }
     LabelFields {
         readiness,
-        max_unavailable,
+        max_unavailable, is_rehearsal_check,
         stack, outlives_stack, compose_names, version_of, predefined, file_image, commit, routes, schedule,
         job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy,
         waived_constraints, error_limit, has_access_log, route_options, shared_folders,

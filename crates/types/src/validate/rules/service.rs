@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Rule;
 use super::form::{bad_dns_name, bad_label, quote_value, too_long, twice};
+use crate::rehearsal::CHECK_LABEL;
 use crate::schedule::{SCHEDULE_LABEL, TIMEOUT_LABEL};
 use crate::spec::service::{
     Dependency, EndpointMode, FailureAction, PortConfig, PublishMode, ServiceMode, ServiceSpec,
@@ -69,6 +70,20 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         },
         breaks: |spec| {
             spec.annotations.labels.insert(TIMEOUT_LABEL.to_owned(), "30m".to_owned());
+        },
+    },
+    Rule {
+        id: "check-mode",
+        field: "Mode",
+        says: "a rehearsal's check must have the mode replicated-job, and no schedule",
+        found: |spec| {
+            let fields = &spec.annotations.fields;
+            let fits =
+                matches!(spec.mode, ServiceMode::ReplicatedJob { .. }) && fields.schedule.is_none();
+            (fields.is_rehearsal_check && !fits).then(|| spec.mode.as_str().to_owned())
+        },
+        breaks: |spec| {
+            spec.annotations.labels.insert(CHECK_LABEL.to_owned(), "true".to_owned());
         },
     },
     Rule {

@@ -46,7 +46,7 @@ impl Receiver<'_> {
         for copy in runtime.reported_volumes().await? {
             let Some(mark) = copy.mark.filter(|it| it.volume == self.volume.id) else { continue };
             let mut going = obsolete.iter().flatten().filter(|it| it.snapshot.is_empty());
-            if going.all(|it| it.copy != mark.id) {
+            if going.all(|it| it.copy != Some(mark.id)) {
                 parents.extend(runtime.volume_snapshots(&copy.name).await?);
             }
         }

@@ -71,7 +71,7 @@ impl Fleet {
     fn remove_obsolete_copies(&mut self, agent: usize) {
         let agent = &mut self.agents[agent];
         for ObsoleteCopy { name, copy, snapshot, keep_as } in &agent.jobs.obsolete {
-            let found = agent.disk.copies.get(name).filter(|it| it.mark.id == *copy);
+            let found = agent.disk.copies.get(name).filter(|it| Some(it.mark.id) == *copy);
             if found.is_some_and(|it| snapshot.is_empty() || it.snapshot() == *snapshot)
                 && !agent.uses(name)
             {

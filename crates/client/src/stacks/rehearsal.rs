@@ -1,0 +1,316 @@
+//! Starts a rehearsal, and follows it to its verdict. The managers drive it, and remove its fork afterwards.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use swarm_proto::{RefusalCode, field, v1};
+use swarm_types::fork::{Fork, ForkRequest};
+use swarm_types::rehearsal::{Outcome, Phase, Rehearsal, Trigger, Verdict};
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::{ClusterTime, RequestId, Timestamp};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::retry::{Effect, call, read};
+use crate::services::request_id;
+use crate::timeline::{RestoreError, Subject, Target};
+use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
+use crate::{Client, ClientError, LogFilter, LogQuery};
+
+/// How long a rehearsal waits for the end of other ones.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Options of a rehearsal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RehearsalOptions {
+    /// The fork stays if the rehearsal doesn't pass.
+    pub keeps_fork: bool,
+    /// As [`Rehearsal::progress_deadline`].
+    pub progress_deadline: Duration,
+}
+
+/// What a rehearsal does at the moment.
+#[derive(Clone, Copy, Debug)]
+pub enum RehearsalProgress<'a> {
+    /// It waits for another one, which the text names.
+    Queued(&'a str),
+    /// A warning about the copy of the data.
+    Warning(&'a str),
+    /// It has started.
+    Running(&'a Rehearsal),
+}
+
+impl Client {
+    /// Rehearses the release `stack` on a copy of that stack's current data, and deploys nothing in the stack
+    /// itself. Calls `progress` after each poll. Returns at the verdict, so [`Rehearsal::outcome`] is set.
+    ///
+    /// # Errors
+    ///
+    /// The managers refuse the release or the caller, or don't answer for a minute. A rehearsal that cannot
+    /// start is no error, but has the verdict [`Verdict::CannotRehearse`].
+    pub async fn rehearse_release(
+        &self,
+        stack: &StackSpec,
+        deploy: &DeployOptions,
+        keeps_fork: bool,
+        mut progress: impl FnMut(RehearsalProgress<'_>),
+    ) -> Result<Rehearsal, ClientError> {
+        let options = RehearsalOptions { keeps_fork, progress_deadline: deploy.progress_deadline };
+        let started =
+            self.start_in_turn(&stack.name, Trigger::Release, None, options, &mut progress).await?;
+        let ready = self.await_phase(started, Phase::Ready, &mut progress).await?;
+        if ready.phase == Phase::Ready {
+            match self.send_release(&ready, stack, deploy).await {
+                // The rehearsal has ended meanwhile, and its record says why.
+                Err(error) if error.is_in_the_way() && self.has_verdict(&ready).await => {}
+                sent => sent?,
+            }
+        }
+        self.await_phase(ready, Phase::Cleaning, &mut progress).await
+    }
+
+    /// Rehearses the backups in `data`. Otherwise as [`Self::rehearse_release`].
+    ///
+    /// # Errors
+    ///
+    /// The managers refuse the caller, or don't answer for a minute.
+    pub async fn rehearse_backup(
+        &self,
+        stack: &str,
+        data: &ForkRequest,
+        options: RehearsalOptions,
+        mut progress: impl FnMut(RehearsalProgress<'_>),
+    ) -> Result<Rehearsal, ClientError> {
+        let started =
+            self.start_in_turn(stack, Trigger::Backup, Some(data), options, &mut progress).await?;
+        self.await_phase(started, Phase::Cleaning, &mut progress).await
+    }
+
+    /// Waits for the verdict of a rehearsal, also through elections.
+    ///
+    /// # Errors
+    ///
+    /// A later rehearsal has replaced its record, or the managers don't answer for a minute.
+    pub async fn follow_rehearsal(
+        &self,
+        rehearsal: &Rehearsal,
+        mut progress: impl FnMut(RehearsalProgress<'_>),
+    ) -> Result<Rehearsal, ClientError> {
+        self.await_phase(rehearsal.clone(), Phase::Cleaning, &mut progress).await
+    }
+
+    /// The latest rehearsal of the stack for each trigger. With an empty name, those of all stacks.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::services`].
+    pub fn rehearsals<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Rehearsal>, ClientError>> {
+        Box::pin(async move {
+            let request = v1::ListRehearsalsRequest { stale: false, stack: stack.to_owned() };
+            let listed = read!(self.control().list_rehearsals(request))?;
+            let all: Result<_, _> = listed.rehearsals.into_iter().map(TryInto::try_into).collect();
+            all.map_err(|error| self.unreadable(error))
+        })
+    }
+
+    /// The last output lines of the task that has made a rehearsal fail, also after the fork's removal. Empty
+    /// without such a task, or if its node doesn't answer in time.
+    pub fn rehearsal_output<'a>(&'a self, rehearsal: &'a Rehearsal) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let Some(task) = rehearsal.outcome.as_ref().and_then(|outcome| outcome.task) else {
+                return Vec::new();
+            };
+            let filter = LogFilter { task_prefix: task.to_string(), ..LogFilter::default() };
+            let stored = self.stored_logs(&filter, &LogQuery::default()).await.unwrap_or_default();
+            self.last_output_at(task, stored.addresses()).await
+        })
+    }
+
+    /// Starts a rehearsal once no other one runs. Without `data`, it copies the stack's data at that moment.
+    async fn start_in_turn(
+        &self,
+        stack: &str,
+        trigger: Trigger,
+        data: Option<&ForkRequest>,
+        options: RehearsalOptions,
+        progress: &mut impl FnMut(RehearsalProgress<'_>),
+    ) -> Result<Rehearsal, ClientError> {
+        let began = Instant::now();
+        loop {
+            let error = match self.try_start(stack, trigger, data, options, progress).await {
+                Ok(rehearsal) => return Ok(rehearsal),
+                Err(error) => error,
+            };
+            let is_queued = error.refusal_code() == Some(RefusalCode::Blocked);
+            if is_queued && began.elapsed() < TURN_TIMEOUT {
+                progress(RehearsalProgress::Queued(&error.to_string()));
+                sleep(POLL_INTERVAL).await;
+            } else if error.is_in_the_way() {
+                return Ok(not_started(stack, trigger, error.to_string()));
+            } else {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn try_start(
+        &self,
+        stack: &str,
+        trigger: Trigger,
+        data: Option<&ForkRequest>,
+        options: RehearsalOptions,
+        progress: &mut impl FnMut(RehearsalProgress<'_>),
+    ) -> Result<Rehearsal, ClientError> {
+        // Ask first, because a copy freezes the stack's tasks, and gets old in the queue.
+        self.send_start(stack, trigger, None, options).await?;
+        let data = match data {
+            Some(data) => data.clone(),
+            None => {
+                let (data, warnings) = self.rehearsal_data(stack).await?;
+                warnings.iter().for_each(|warning| progress(RehearsalProgress::Warning(warning)));
+                data
+            }
+        };
+        let started = self.send_start(stack, trigger, Some(&data), options).await?;
+        field::part(started.rehearsal, "rehearsal").map_err(|error| self.unreadable(error))
+    }
+
+    /// Saves the stack's current data, as `--data-from` does. Also returns warnings.
+    fn rehearsal_data<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> BoxFuture<'a, Result<(ForkRequest, Vec<String>), ClientError>> {
+        Box::pin(async move {
+            let taken = self.snapshot_stack(stack).await?;
+            let subject = Subject::Stack(stack.to_owned());
+            let target = Target::Id(taken.id.to_string());
+            let choice = match self.choose_states(&subject, &target, None).await {
+                Ok(choice) => choice,
+                Err(RestoreError::Client(error)) => return Err(error),
+                Err(no_choice) => return Err(in_the_way(no_choice.to_string())),
+            };
+            let data = ForkRequest {
+                fork: Fork { source: stack.to_owned(), allows_outbound: false },
+                states: choice.sources(),
+                taken_at: choice.taken_at().unwrap_or_default(),
+                revision: choice.revision(),
+            };
+            Ok((data, [taken.warnings, choice.warnings].concat()))
+        })
+    }
+
+    /// Without `data`, the managers only check that the rehearsal could start.
+    fn send_start<'a>(
+        &'a self,
+        stack: &'a str,
+        trigger: Trigger,
+        data: Option<&'a ForkRequest>,
+        options: RehearsalOptions,
+    ) -> BoxFuture<'a, Result<v1::RehearsalResponse, ClientError>> {
+        Box::pin(async move {
+            let effect = if data.is_some() { Effect::Change } else { Effect::Read };
+            let deadline = options.progress_deadline.as_nanos();
+            let request = v1::StartRehearsalRequest {
+                request_id: request_id(),
+                stack: stack.to_owned(),
+                trigger: field::put_word(trigger),
+                data: data.map(Into::into),
+                keeps_fork: options.keeps_fork,
+                progress_deadline_ns: deadline.try_into().unwrap_or(u64::MAX),
+            };
+            call!(self.control().start_rehearsal(request), effect)
+        })
+    }
+
+    fn send_release<'a>(
+        &'a self,
+        rehearsal: &'a Rehearsal,
+        stack: &'a StackSpec,
+        options: &'a DeployOptions,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let deploy = v1::DeployStackRequest {
+                stack: Some(stack.into()),
+                options: Some(options.into()),
+                allow_port_conflict: self.allow_port_conflict,
+                ..Default::default()
+            };
+            let request = v1::RehearseReleaseRequest {
+                request_id: request_id(),
+                rehearsal: field::put_id(rehearsal.id),
+                deploy: Some(deploy),
+            };
+            call!(self.control().rehearse_release(request)).map(drop)
+        })
+    }
+
+    async fn has_verdict(&self, rehearsal: &Rehearsal) -> bool {
+        let all = self.rehearsals(&rehearsal.stack).await.unwrap_or_default();
+        all.iter().any(|stored| stored.id == rehearsal.id && stored.outcome.is_some())
+    }
+
+    /// Waits until the rehearsal has reached or passed a phase. The managers give each phase a deadline.
+    async fn await_phase(
+        &self,
+        mut rehearsal: Rehearsal,
+        phase: Phase,
+        progress: &mut impl FnMut(RehearsalProgress<'_>),
+    ) -> Result<Rehearsal, ClientError> {
+        let mut answered = Instant::now();
+        loop {
+            progress(RehearsalProgress::Running(&rehearsal));
+            if rehearsal.phase >= phase {
+                return Ok(rehearsal);
+            }
+            sleep(POLL_INTERVAL).await;
+            let listed = self.rehearsals(&rehearsal.stack).await;
+            match listed {
+                Ok(all) => {
+                    answered = Instant::now();
+                    let id = rehearsal.id;
+                    let text = "the rehearsal's result is unknown, because a later one replaced it";
+                    let found = all.into_iter().find(|stored| stored.id == id);
+                    rehearsal = found.ok_or_else(|| in_the_way(text.to_owned()))?;
+                }
+                Err(error) if error.may_pass() && answered.elapsed() < NO_LEADER_TIMEOUT => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+fn in_the_way(message: String) -> ClientError {
+    ClientError::Refused(Box::new(Status::failed_precondition(message)))
+}
+
+/// The result of a rehearsal that the managers have no record of.
+fn not_started(stack: &str, trigger: Trigger, cause: String) -> Rehearsal {
+    let now = Timestamp::now();
+    let verdict = Verdict::CannotRehearse;
+    Rehearsal {
+        id: RequestId::MIN,
+        stack: stack.to_owned(),
+        trigger,
+        version: 0,
+        phase: Phase::Ended,
+        deadline: ClusterTime::default(),
+        progress_deadline: Duration::ZERO,
+        keeps_fork: false,
+        started_at: now,
+        data_at: Timestamp::default(),
+        empty_volumes: Vec::new(),
+        migrations: Vec::new(),
+        checks: Vec::new(),
+        outcome: Some(Outcome {
+            verdict,
+            cause,
+            service: String::new(),
+            task: None,
+            ended_at: now,
+        }),
+        last_success: None,
+    }
+}

@@ -1,0 +1,17 @@
+//! Rehearsals: a release or a backup is tried on a fork, which is then removed.
+//!
+//! ```text
+//! release   Starting -> Ready -> Releasing -> Checking -> Cleaning -> Ended
+//! backup    Starting ----------------------> Checking -> Cleaning -> Ended
+//! ```
+//!
+//! [`start`] makes the fork and sends it the release, both as ordinary deploys of the [`specs`] that the stack
+//! has before and after that release. [`drive`] follows the fork's deployments and checks to a verdict, and
+//! [`cleanup`] removes the fork. All of it is decided from the replicated record, so no step needs the client or
+//! the leader that began it.
+
+mod cleanup;
+pub(crate) mod drive;
+pub(crate) mod refusal;
+mod specs;
+pub(crate) mod start;

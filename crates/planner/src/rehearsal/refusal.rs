@@ -1,0 +1,51 @@
+//! Why a rehearsal doesn't start.
+
+use swarm_types::Refusal;
+
+use crate::admission::Rejection;
+
+/// Why a request for a rehearsal is refused. Nothing is recorded then.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RehearsalRefusal {
+    /// Another rehearsal has the turn. Try again later.
+    #[error("stack {stack} is being rehearsed")]
+    Busy {
+        /// The stack of that rehearsal.
+        stack: String,
+    },
+    /// The stack has no service.
+    #[error("stack {stack:.255} is not deployed yet, so it has no data to rehearse on")]
+    NoStack {
+        /// The stack's name.
+        stack: String,
+    },
+    /// The fork of the stack's last rehearsal is overdue for removal.
+    #[error(
+        "the last fork, {fork}, is not removed yet because a node is down or still uses its \
+         volumes: see `swarm doctor`"
+    )]
+    Leftovers {
+        /// The fork's name.
+        fork: String,
+    },
+    /// A release was sent to a rehearsal that doesn't wait for one.
+    #[error("the rehearsal no longer waits for its release")]
+    NotReady,
+}
+
+/// Why the fork cannot be deployed. It becomes the cause of the verdict "cannot rehearse".
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error(
+        "the fork {fork} is still there: remove it with `swarm down --volumes --project-name {fork}`"
+    )]
+    KeptFork { fork: String },
+    #[error("a rehearsal needs the name {fork} for its fork, but another stack has it")]
+    NameTaken { fork: String },
+    #[error("the fork is refused: {0}")]
+    Rejected(#[from] Rejection),
+    #[error("the release is refused: {0}")]
+    Release(#[from] Refusal),
+    #[error("{why}")]
+    Blocked { why: String },
+}
