@@ -10,6 +10,7 @@ use swarm_planner::{
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
+use swarm_types::history::SourceKind;
 use swarm_types::rehearsal::{Trigger, fork_name};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{IdSource, Refusal, RequestId};
@@ -46,6 +47,13 @@ impl Control {
             progress_deadline: Duration::from_nanos(start.progress_deadline_ns),
             origin: self.deployment_origin(id),
         };
+        // Otherwise the record could say that a backup works although nobody has read it.
+        let mut states = request.data.states.iter();
+        if trigger == Trigger::Backup && states.any(|state| state.kind != SourceKind::Backup) {
+            return Err(Status::invalid_argument(
+                "the rehearsal of a backup takes all its data from the repository",
+            ));
+        }
         let policy = self.conflict_policy(false);
         let images = ImageReadings::new();
         let binds = ReplacedBinds::new();

@@ -348,8 +348,8 @@ fn is_one_shot(
     if present.is_some_and(|service| service.kind == ServiceKind::OneShot) {
         return true;
     }
-    // A job with a schedule doesn't run when its spec is written.
-    earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
+    // A job with a schedule, or a rehearsal's check, doesn't run when its spec is written.
+    earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled() && !spec.is_check())
 }
 
 /// Leaves a job in place, and cancels a run that an unfinished deployment has started. Returns a warning unless

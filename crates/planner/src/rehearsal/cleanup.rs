@@ -9,15 +9,20 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::rehearsal::{Phase, Rehearsal};
-use swarm_types::{Change, ClusterTime, Volume};
+use swarm_types::{Change, ClusterTime, Expect, Volume};
 
 use crate::volumes::cancel_operation;
 
 /// How long a node may take to report a copy that it completed just as its restore was cancelled.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 
-/// The next changes; none while the cleanup waits for a node.
-pub(super) fn step(view: &Snapshot, rehearsal: &Rehearsal, now: ClusterTime) -> Vec<Change> {
+/// The next changes, none while the cleanup waits for a node. Adds their conditions to `expect`.
+pub(super) fn step(
+    view: &Snapshot,
+    rehearsal: &Rehearsal,
+    now: ClusterTime,
+    expect: &mut Vec<Expect>,
+) -> Vec<Change> {
     let fork = rehearsal.fork();
     let version = rehearsal.version.saturating_add(1);
     let ended = Rehearsal { phase: Phase::Ended, version, ..rehearsal.clone() };
@@ -34,6 +39,7 @@ pub(super) fn step(view: &Snapshot, rehearsal: &Rehearsal, now: ClusterTime) -> 
     if let Some(cancelled) =
         volumes(view, &fork).find_map(|volume| cancel_operation(view, volume, now).ok())
     {
+        expect.extend(cancelled.expect);
         return cancelled.changes;
     }
     let mut tasks = view.tasks().filter(|task| task.template.service_annotations.stack() == fork);

@@ -61,9 +61,10 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<ClusterTime> {
     let mut wakes = Vec::new();
     for rehearsal in view.rehearsals().iter().filter(|rehearsal| rehearsal.is_active()) {
         builder.examined += 1;
+        let mut expect = Vec::new();
         let changes = if rehearsal.phase == Phase::Cleaning {
             wakes.push(now.after(CLEANUP_POLL));
-            cleanup::step(view, rehearsal, now)
+            cleanup::step(view, rehearsal, now, &mut expect)
         } else {
             wakes.push(rehearsal.deadline);
             step(builder, rehearsal)
@@ -73,7 +74,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<ClusterTime> {
         }
         let about = ObjectId::Cluster(view.cluster().map_or(ClusterId::MIN, |cluster| cluster.id));
         // The builder hasn't taken the changes, so the next round tries again at once.
-        if builder.decide(Reason::Update, about, Vec::new(), changes).is_none() {
+        if builder.decide(Reason::Update, about, expect, changes).is_none() {
             wakes.push(now);
         }
     }

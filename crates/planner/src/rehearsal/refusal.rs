@@ -42,6 +42,11 @@ pub(super) enum Obstacle {
     KeptFork { fork: String },
     #[error("a rehearsal needs the name {fork} for its fork, but another stack has it")]
     NameTaken { fork: String },
+    #[error(
+        "volume {volume} has a name that the fork needs: if nothing needs its data, run `swarm volume \
+         rm {volume}`"
+    )]
+    VolumeName { volume: String },
     #[error("the fork is refused: {0}")]
     Rejected(#[from] Rejection),
     #[error("the release is refused: {0}")]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fork::{Fork, ForkRequest};
+use swarm_types::names::has_stack_prefix;
 use swarm_types::rehearsal::{Outcome, Phase, Rehearsal, Trigger, Verdict, fork_name};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::FailureAction;
@@ -238,7 +239,15 @@ fn check_name(view: &Snapshot, stack: &str) -> Result<(), Obstacle> {
         || view.networks().any(|network| network.spec.annotations.stack() == fork)
         || view.secrets().any(|secret| is_foreign(&secret.spec.annotations))
         || view.configs().any(|config| is_foreign(&config.spec.annotations));
-    if is_taken { Err(Obstacle::NameTaken { fork }) } else { Ok(()) }
+    if is_taken {
+        return Err(Obstacle::NameTaken { fork });
+    }
+    // The fork would take such a volume for its own, and remove it afterwards.
+    let mut copies = view.nodes().flat_map(|node| &node.volumes);
+    match copies.find(|copy| has_stack_prefix(&copy.name, &fork)) {
+        Some(copy) => Err(Obstacle::VolumeName { volume: copy.name.clone() }),
+        None => Ok(()),
+    }
 }
 
 /// The record that follows the stored one, before anything has happened.

@@ -89,7 +89,7 @@ pub enum SpecConflict {
         check: String,
     },
     /// A user orders a run of a rehearsal's check.
-    #[error("a check runs only in a rehearsal: start one with `swarm up --rehearse --dry-run`")]
+    #[error("a check runs only in a rehearsal, as when `swarm up --rehearse` deploys a release")]
     RunsCheck,
     /// Several tasks would share a macvlan address.
     #[error(

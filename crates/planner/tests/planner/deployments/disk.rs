@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_planner::{JobReport, adopted_copies, report_job, volume_jobs};
+use swarm_planner::{JobReport, adopted_copies, obsolete_copies, report_job, volume_jobs};
 use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::PhaseResult;
 use swarm_types::volume_names::is_incoming_copy;
@@ -33,9 +33,13 @@ impl Disk {
         let view = world.view();
         let node = view.nodes().next().expect("a node").id;
         for volume in adopted_copies(&view, node) {
-            let (copy, _) = self.copies.get_mut(volume.name()).expect("it had data");
+            let (copy, _) = self.copies.entry(volume.name().to_owned()).or_default();
+            // The volume of a fork has had no copy before.
+            let first = CopyMark { volume: volume.id, generation: 0, id: CopyId::MIN, revision: 0 };
+            volume.name().clone_into(&mut copy.name);
             copy.images.clear();
-            copy.mark = copy.mark.map(|it| CopyMark { generation: volume.generation, ..it });
+            copy.mark =
+                Some(CopyMark { generation: volume.generation, ..copy.mark.unwrap_or(first) });
             self.copies.retain(|name, _| !is_incoming_copy(name, volume.name()));
             self.report(world, node);
         }
@@ -59,6 +63,16 @@ impl Disk {
             let ids = &mut IdSource::seeded(1);
             let decision = report_job(&world.view(), node, job.id, &done, ids, world.clock());
             world.change_all(decision.changes);
+        }
+    }
+
+    /// Removes the copies that the managers list as obsolete.
+    pub(super) fn remove_obsolete(&mut self, world: &mut World) {
+        let view = world.view();
+        let node = view.nodes().next().expect("a node").id;
+        for copy in obsolete_copies(&view, node) {
+            self.copies.remove(&copy.name);
+            self.report(world, node);
         }
     }
 

@@ -24,6 +24,7 @@ mod plans;
 mod protection;
 mod references;
 mod refusals;
+mod rehearsals;
 mod renames;
 mod replaced_binds;
 mod requests;
