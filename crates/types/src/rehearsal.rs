@@ -72,7 +72,7 @@ impl Rehearsal {
         self.phase != Phase::Ended
     }
 
-    /// Whether the stack with its fork's name, which has the record `fork`, is still a fork of its stack.
+    /// Whether a stack or volume with its fork's name, which has the record `fork`, is a fork of its stack.
     #[must_use]
     pub fn owns(&self, fork: Option<&Fork>) -> bool {
         fork.is_some_and(|fork| fork.source == self.stack)

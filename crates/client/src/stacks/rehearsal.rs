@@ -13,7 +13,6 @@ use tonic::Status;
 
 use crate::retry::{Effect, call, read};
 use crate::services::request_id;
-use crate::timeline::{RestoreError, Subject, Target};
 use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
 use crate::{Client, ClientError, LogFilter, LogQuery};
 
@@ -164,42 +163,13 @@ impl Client {
         options: RehearsalOptions,
         progress: &mut impl FnMut(RehearsalProgress<'_>),
     ) -> Result<Rehearsal, ClientError> {
-        // Ask first, because a copy freezes the stack's tasks, and gets old in the queue.
+        // Ask first, because the managers write each refusal of a change to their log.
         self.send_start(stack, trigger, None, options).await?;
-        let data = match data {
-            Some(data) => data.clone(),
-            None => {
-                let (data, warnings) = self.rehearsal_data(stack).await?;
-                warnings.iter().for_each(|warning| progress(RehearsalProgress::Warning(warning)));
-                data
-            }
-        };
-        let started = self.send_start(stack, trigger, Some(&data), options).await?;
+        let fork = Fork { source: stack.to_owned(), allows_outbound: false };
+        let current = ForkRequest::of_current_data(fork);
+        let started = self.send_start(stack, trigger, data.or(Some(&current)), options).await?;
+        started.warnings.iter().for_each(|warning| progress(RehearsalProgress::Warning(warning)));
         field::part(started.rehearsal, "rehearsal").map_err(|error| self.unreadable(error))
-    }
-
-    /// Saves the stack's current data, as `--data-from` does. Also returns warnings.
-    fn rehearsal_data<'a>(
-        &'a self,
-        stack: &'a str,
-    ) -> BoxFuture<'a, Result<(ForkRequest, Vec<String>), ClientError>> {
-        Box::pin(async move {
-            let taken = self.snapshot_stack(stack).await?;
-            let subject = Subject::Stack(stack.to_owned());
-            let target = Target::Id(taken.id.to_string());
-            let choice = match self.choose_states(&subject, &target, None).await {
-                Ok(choice) => choice,
-                Err(RestoreError::Client(error)) => return Err(error),
-                Err(no_choice) => return Err(in_the_way(no_choice.to_string())),
-            };
-            let data = ForkRequest {
-                fork: Fork { source: stack.to_owned(), allows_outbound: false },
-                states: choice.sources(),
-                taken_at: choice.taken_at().unwrap_or_default(),
-                revision: choice.revision(),
-            };
-            Ok((data, [taken.warnings, choice.warnings].concat()))
-        })
     }
 
     /// Without `data`, the managers only check that the rehearsal could start.

@@ -65,8 +65,10 @@ impl Control {
             let cx = self.context(&view, &policy, &images, &binds);
             let plan = start_rehearsal(cx, &request, &mut IdSource::system())
                 .map_err(|refusal| self.rehearsal_refused(&refusal))?;
+            let warnings = plan.warnings.clone();
             if self.write_to_fork(id, &view, &stack, plan).await? {
-                return Ok(response(&self.core.raft.snapshot(), &stack, trigger));
+                let started = response(&self.core.raft.snapshot(), &stack, trigger);
+                return Ok(v1::RehearsalResponse { warnings, ..started });
             }
         }
         Err(keeps_changing())
@@ -167,7 +169,8 @@ impl Control {
 }
 
 fn response(view: &Snapshot, stack: &str, trigger: Trigger) -> v1::RehearsalResponse {
-    v1::RehearsalResponse { rehearsal: view.rehearsal(stack, trigger).map(Into::into) }
+    let rehearsal = view.rehearsal(stack, trigger).map(Into::into);
+    v1::RehearsalResponse { rehearsal, warnings: Vec::new() }
 }
 
 fn keeps_changing() -> Status {

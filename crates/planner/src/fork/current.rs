@@ -26,7 +26,7 @@ use crate::volumes::operations::restore::{current_source, max_pause};
 use crate::volumes::pool::is_pooled;
 
 /// The names of the source's volumes and the paths of its host folders that a fork can copy.
-pub(super) fn originals(view: &Snapshot, source: &str) -> Vec<String> {
+pub(crate) fn originals(view: &Snapshot, source: &str) -> Vec<String> {
     let volumes = volumes(view, source).into_iter().map(|volume| volume.name().to_owned());
     volumes.chain(folders(view, source).into_keys()).collect()
 }
@@ -35,7 +35,7 @@ pub(super) fn originals(view: &Snapshot, source: &str) -> Vec<String> {
 ///
 /// A snapshot of a pooled volume costs nothing, so the fork gets one for a later deploy even if it doesn't mount
 /// the volume yet. Anything else takes disk space and lengthens the freeze.
-pub(super) fn choose(
+pub(crate) fn choose(
     view: &Snapshot,
     names: Names<'_>,
 ) -> Result<(Vec<RestoreSource>, Vec<String>), OperationFault> {

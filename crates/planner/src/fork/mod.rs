@@ -6,7 +6,7 @@
 //! from saved states or from the source's [`current`] data.
 
 pub(crate) mod copies;
-mod current;
+pub(crate) mod current;
 pub(crate) mod files;
 pub(crate) mod names;
 mod payloads;

@@ -27,8 +27,12 @@ pub(super) fn step(
     let version = rehearsal.version.saturating_add(1);
     let ended = Rehearsal { phase: Phase::Ended, version, ..rehearsal.clone() };
     let end = Change::SetRehearsal(Box::new(ended));
-    // A user has removed the fork with its volumes, so whatever has the name now is not the rehearsal's.
-    if !rehearsal.owns(view.fork_of(&fork)) {
+    // A fork without volumes frees its name with its last service, and a user's stack may have taken it.
+    let is_taken = match view.fork_of(&fork) {
+        Some(other) => other.source != rehearsal.stack,
+        None => view.services_in(&fork).next().is_some(),
+    };
+    if is_taken {
         return vec![end];
     }
     let services = Vec::from_iter(view.services_in(&fork).map(|it| Change::RemoveService(it.id)));
@@ -66,8 +70,11 @@ pub(super) fn volumes<'v>(
     view: &'v Snapshot,
     fork: &str,
 ) -> impl Iterator<Item = &'v Volume> + use<'v> {
-    let own = view.volumes_with_prefix(fork).filter(|volume| volume.stack == fork);
-    Vec::from_iter(own.map(AsRef::as_ref)).into_iter()
+    let own = view
+        .volumes_with_prefix(fork)
+        .filter(|volume| volume.stack == fork && volume.annotations.fields.fork.is_some());
+    let own: Vec<&Volume> = own.map(AsRef::as_ref).collect();
+    own.into_iter()
 }
 
 /// Whether a node has, or may have, a copy of the volume.

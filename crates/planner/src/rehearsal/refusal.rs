@@ -49,8 +49,8 @@ pub(super) enum Obstacle {
     VolumeName { volume: String },
     #[error("the fork is refused: {0}")]
     Rejected(#[from] Rejection),
-    #[error("the release is refused: {0}")]
-    Release(#[from] Refusal),
+    #[error("the fork is refused: {0}")]
+    Refused(#[from] Refusal),
     #[error("{why}")]
     Blocked { why: String },
 }

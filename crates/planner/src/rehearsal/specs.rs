@@ -37,11 +37,20 @@ use crate::deployment::images::released_spec;
 use crate::deployment::restore::spec_at_fork;
 use crate::facts::mounts::{Mounter, TrackedMount, is_unmanaged};
 use crate::facts::stack::services_of;
+use crate::fork::current;
 use crate::fork::files::SERVICE_NAME;
 use crate::fork::names::Names;
 
 /// Number of slots of a service whose volumes are looked at.
 const MAX_SLOTS: u64 = 100;
+
+/// The stack's volumes of which a fork on this `data` can get a copy.
+pub(super) fn copied(view: &Snapshot, stack: &str, data: &ForkRequest) -> Vec<String> {
+    if data.wants_current_data() {
+        return current::originals(view, stack);
+    }
+    data.states.iter().map(|state| state.volume.clone()).collect()
+}
 
 /// The services of a stack, under their own names, and which of them the fork gets.
 pub(super) struct Selection<'v> {
@@ -60,6 +69,7 @@ impl<'v> Selection<'v> {
         data: &ForkRequest,
     ) -> Self {
         let mut this = Self { view, stack, included: BTreeMap::new(), omitted: BTreeMap::new() };
+        let copied = copied(view, stack, data);
         let present = services_of(view, stack);
         let is_stack_stopped = present.values().all(|service| service.is_stopped());
         let mut kinds = BTreeMap::new();
@@ -85,9 +95,10 @@ impl<'v> Selection<'v> {
             };
             let Some(spec) = spec else { continue };
             // A one-shot may have filled a volume that has no copy, as with static files.
-            let fills_empty_volume = this.mounts(&spec).iter().any(|mount| {
-                !mount.read_only && data.states.iter().all(|state| state.volume != mount.name)
-            });
+            let fills_empty_volume = this
+                .mounts(&spec)
+                .iter()
+                .any(|mount| !mount.read_only && !copied.contains(&mount.name));
             let is_done = kind == ServiceKind::OneShot && !fills_empty_volume;
             let is_stopped = service.is_some_and(Service::is_stopped) && !is_stack_stopped;
             let set = if is_done || is_stopped { &mut this.omitted } else { &mut this.included };

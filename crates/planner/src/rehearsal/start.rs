@@ -14,9 +14,10 @@ use swarm_types::{Change, ClusterTime, IdSource, RequestId, Timestamp};
 
 use super::drive::{Next, ROLLOUT_LIMIT, advance};
 use super::refusal::{Obstacle, RehearsalRefusal};
-use super::specs::Selection;
+use super::specs::{Selection, copied};
 use crate::admission::{AdmissionContext, Submission, admit, as_proposed};
 use crate::deployment::{DeployPlan, DeploymentOrigin};
+use crate::fork::current;
 use crate::fork::names::Names;
 use crate::review::conflicts::ConflictPolicy;
 
@@ -29,7 +30,7 @@ pub struct RehearsalRequest {
     pub stack: String,
     /// What to try.
     pub trigger: Trigger,
-    /// The states that the fork starts on. Its field `fork` is ignored: a rehearsal never connects out.
+    /// The data that the fork starts on. Its field `fork` is ignored: a rehearsal never connects out.
     pub data: ForkRequest,
     /// As [`Rehearsal::keeps_fork`].
     pub keeps_fork: bool,
@@ -148,18 +149,32 @@ fn fork_plan(
     data.fork = Fork { source: stack.to_owned(), allows_outbound: false };
     let selection = Selection::for_data(cx.view, stack, request.trigger, &data);
     let mut empty_volumes = selection.volumes();
-    empty_volumes.retain(|volume| data.states.iter().all(|state| state.volume != *volume));
+    let copied = copied(cx.view, stack, &data);
+    empty_volumes.retain(|volume| !copied.contains(volume));
+    let is_current = data.wants_current_data();
+    // Otherwise the record would vouch for a backup that nobody has read.
+    if is_current && request.trigger == Trigger::Backup {
+        return Err(Obstacle::Blocked { why: format!("stack {stack} has no backup") });
+    }
     let rehearsal = Rehearsal {
         phase: Phase::Starting,
         deadline: cx.now.after(ROLLOUT_LIMIT),
         progress_deadline: request.progress_deadline,
         keeps_fork: request.keeps_fork,
-        data_at: data.taken_at,
+        data_at: if is_current { wall(cx) } else { data.taken_at },
         empty_volumes: empty_volumes.into_iter().collect(),
         ..new_record(cx.view, request.id, stack, request.trigger, wall(cx))
     };
     let fork = StackSpec { data_from: Some(data), ..selection.to_fork(cx.caller, ids) };
-    deploy(cx, rehearsal, &selection, fork, request.origin.clone(), ids)
+    let mut plan = deploy(cx, rehearsal, &selection, fork, request.origin.clone(), ids)?;
+    // The freeze concerns production, so the user is told.
+    if is_current {
+        let after = cx.view.after(&plan.changes)?;
+        let names = Names { fork: &fork_name(stack), source: stack };
+        plan.warnings =
+            current::choose(&after, names).map(|(_, warnings)| warnings).unwrap_or_default();
+    }
+    Ok(plan)
 }
 
 fn release_plan(
@@ -221,6 +236,8 @@ fn deploy(
         return Err(Obstacle::Blocked { why });
     }
     plan.changes.push(Change::SetRehearsal(Box::new(rehearsal)));
+    // They are about the fork, which the user doesn't manage.
+    plan.warnings.clear();
     Ok(plan)
 }
 

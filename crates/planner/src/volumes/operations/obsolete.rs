@@ -48,12 +48,13 @@ fn rehearsed_volumes(view: &Snapshot) -> Vec<&Volume> {
     let mut found = Vec::new();
     for rehearsal in view.rehearsals().iter().filter(|it| it.phase == Phase::Cleaning) {
         let fork = rehearsal.fork();
-        if !rehearsal.owns(view.fork_of(&fork)) || view.services_in(&fork).next().is_some() {
+        if view.services_in(&fork).next().is_some() {
             continue;
         }
         for volume in view.volumes_with_prefix(&fork).filter(|volume| volume.stack == fork) {
             let is_mounted = view.tasks_mounting(volume.name()).any(|task| task.may_run());
-            if !is_mounted && volume.operation().is_none() {
+            let is_of_fork = rehearsal.owns(volume.annotations.fields.fork.as_ref());
+            if is_of_fork && !is_mounted && volume.operation().is_none() {
                 found.push(volume.as_ref());
             }
         }

@@ -123,7 +123,7 @@ impl Rig {
         self.start_rehearsal(&request);
     }
 
-    /// The only record.
+    /// The release's record, or else the backup's.
     fn rehearsal(&self) -> Rehearsal {
         self.world.view().rehearsals()[0].clone()
     }
@@ -224,6 +224,39 @@ fn fork_is_isolated_and_answers_to_the_names_of_the_stack() {
     let inherited = dependency("s-rehearsal_db", DependencyCondition::Started);
     assert_eq!(rig.service("s-rehearsal_app").spec.depends_on, inherited);
     assert_eq!(view.secret_by_name("s-rehearsal_key").unwrap().spec.data.expose(), b"password");
+}
+
+#[test]
+fn current_data_is_copied_with_an_announced_freeze_and_is_no_backup() {
+    let fork = Fork { source: "s".to_owned(), allows_outbound: false };
+    let data = ForkRequest::of_current_data(fork);
+    let mut rig = running(&first());
+    let backup = RehearsalRequest { data: data.clone(), ..rig.rehearsal_request(Trigger::Backup) };
+    rig.start_rehearsal(&backup);
+    assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "has no backup");
+
+    let release = RehearsalRequest { data, ..rig.rehearsal_request(Trigger::Release) };
+    let plan = rig.with_context(|cx, ids| start_rehearsal(cx, &release, ids)).unwrap();
+    rig.propose(&plan);
+
+    assert_eq!(plan.warnings.len(), 1, "{:?}", plan.warnings);
+    assert_eq!(rig.rehearsal().empty_volumes, [""; 0]);
+    assert!(rig.world.view().volume_by_name("s-rehearsal_data").unwrap().operation().is_some());
+}
+
+#[test]
+fn stack_without_volumes_is_rehearsed_and_removed() {
+    let files = |image| with_secret(stack([service("s_app", image)]), "password");
+    let mut rig = running(&files("app:1"));
+    let mut request = rig.rehearsal_request(Trigger::Release);
+    request.data.states.clear();
+    rig.start_rehearsal(&request);
+
+    rig.send_release(&files("app:2"));
+
+    assert_outcome(&rig.verdict(), Verdict::Started, "");
+    rig.rehearse_until(Phase::Ended);
+    assert_eq!(rig.leftovers(), [""; 0]);
 }
 
 #[test]
