@@ -5,9 +5,12 @@
 //! database. No default is negative, because nodes in containers lack `CAP_SYS_RESOURCE`.
 
 use crate::Task;
+use crate::rehearsal::is_rehearsal_fork;
 use crate::spec::mount::{Mount, MountKind, anonymous_volume};
 
-/// Score of containers without a reservation, and of restic and rsync. Only builds have a higher one.
+/// Score of a rehearsal's containers, whatever their specs say. It is the highest, as for builds.
+const REHEARSAL: i64 = 1000;
+/// Score of containers without a reservation, and of restic and rsync.
 pub const UNRESERVED: i64 = 900;
 /// Highest score of a container with a reservation.
 const MAX_RESERVED: i64 = 800;
@@ -37,7 +40,9 @@ pub fn of(task: &Task, host_bytes: i64) -> i64 {
         // Only the use beyond the reservation counts against the task.
         bytes => (MAX_RESERVED - bytes.saturating_mul(1000) / host_bytes.max(1)).max(MIN_RESERVED),
     };
-    if spec.oom_score_adj != 0 {
+    if is_rehearsal_fork(&task.template.service_annotations) {
+        REHEARSAL
+    } else if spec.oom_score_adj != 0 {
         spec.oom_score_adj
     } else if volumes().any(is_named) || task.template.is_proxy() {
         PROTECTED

@@ -6,8 +6,11 @@ use std::time::Duration;
 use ipnetwork::IpNetwork;
 use swarm_net::{AttachRequest, Attached, HostPort, Mode, NetworkAttachment};
 use swarm_runtime::sockets::ApiAccess;
-use swarm_runtime::{ContainerConfig, Log, LogOrigin, LogOwner, Privileges, Resources, Seccomp};
+use swarm_runtime::{
+    CgroupSettings, ContainerConfig, Log, LogOrigin, LogOwner, Privileges, Resources, Seccomp,
+};
 use swarm_types::log::{LogDriver, LogFiles};
+use swarm_types::rehearsal::is_rehearsal_fork;
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{self, ContainerSpec};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
@@ -96,6 +99,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
             oom_score_adj: oom_score::of(task, node.memory_bytes),
             ..resources(task.spec())
         },
+        cgroup: cgroup(task),
         privileges: if spec.privileges.no_new_privileges {
             Privileges::NoNew
         } else {
@@ -154,6 +158,18 @@ fn log_origin(task: &Task, spec: &ContainerSpec) -> Option<LogOrigin> {
         spec_version: task.template.spec_version,
         slot: task.slot,
     })
+}
+
+/// A rehearsal yields the CPU to other containers. It gets no I/O weight, because runc refuses one on a disk
+/// whose scheduler has no weights.
+fn cgroup(task: &Task) -> CgroupSettings {
+    /// An eighth of the default.
+    const REHEARSAL_CPU_SHARES: u64 = 128;
+    if is_rehearsal_fork(&task.template.service_annotations) {
+        CgroupSettings { cpu_shares: REHEARSAL_CPU_SHARES, ..CgroupSettings::default() }
+    } else {
+        CgroupSettings::default()
+    }
 }
 
 fn api_access(task: &Task, spec: &ContainerSpec) -> Result<ApiAccess, ExecError> {

@@ -188,6 +188,27 @@ fn a_task_is_connected_with_the_addresses_that_managers_gave_it() {
 }
 
 #[test]
+fn rehearsal_yields_memory_and_cpu_whatever_its_spec_says() {
+    for (stack, source, expected) in [
+        ("shop-rehearsal", Some("shop"), (1000, 128)),
+        ("shop-pr-41", Some("shop"), (1, 0)),
+        ("shop-rehearsal", None, (1, 0)),
+    ] {
+        let mut task = with_container(|container| container.oom_score_adj = 1);
+        let service = &mut std::sync::Arc::make_mut(&mut task.template).service_annotations;
+        let labels = [(swarm_types::spec::NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+        let kind = swarm_types::labels::Kind::Service;
+        *service = swarm_types::spec::Annotations::of(kind, "db".to_owned(), labels);
+        service.fields.fork =
+            source.map(|source| Fork { source: source.to_owned(), allows_outbound: false });
+
+        let config = translated(&task);
+
+        assert_eq!((config.resources.oom_score_adj, config.cgroup.cpu_shares), expected, "{stack}");
+    }
+}
+
+#[test]
 fn every_option_of_a_task_reaches_its_container() {
     let text = |text: &str| text.to_owned();
     let mut task = with_container(|it| {
