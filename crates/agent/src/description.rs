@@ -107,6 +107,7 @@ fn host_facts(identity: &Identity) -> HostFacts {
     let memory = identity.runtime.as_ref().map(Runtime::memory_report).unwrap_or_default();
     HostFacts {
         has_memory_pressure: memory.has_pressure,
+        free_memory_bytes: memory.free_bytes,
         oom_kills: memory.oom_kills,
         crashing_containers: identity.containers.iter().flat_map(|it| it.crashing()).collect(),
         nearly_full_disks: disks.filter(|it| it.percent_used >= NEARLY_FULL_PERCENT).collect(),

@@ -73,6 +73,7 @@ mirror!(HostFacts {
     worn_key: same,
     nearly_full_disks: list,
     has_memory_pressure: same,
+    free_memory_bytes: same,
     oom_kills: list,
     exposed_ports: list,
     crashing_containers: list,

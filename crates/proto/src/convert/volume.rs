@@ -44,6 +44,7 @@ mirror!(PoolReport {
     used: same,
     room: same,
     is_full: same,
+    is_tight: same,
     fault: maybe_fault,
     unavailable: same,
     histories: list,

@@ -37,6 +37,8 @@ const KILL_RETENTION: Duration = Duration::from_secs(3600);
 pub struct MemoryReport {
     /// Whether memory has been short for a minute.
     pub has_pressure: bool,
+    /// Roughly how many more bytes containers can use; `None` if that is unknown.
+    pub free_bytes: Option<u64>,
     /// Running containers that have lost a process within the last hour.
     pub oom_kills: Vec<OomKill>,
 }
@@ -89,6 +91,8 @@ struct Monitor {
     record: PathBuf,
     is_failing: bool,
     pressure: policy::Pressure,
+    /// As last reported.
+    free_bytes: Option<u64>,
     /// Kills on the whole host. The containers' cgroups are read only when this number changes.
     host_kills: u64,
     kills: BTreeMap<TaskId, Kills>,
@@ -104,7 +108,8 @@ struct Kills {
 impl Monitor {
     fn sample(&mut self, parent: &MemoryCgroup) -> MemoryReport {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let total = total_memory(&read("/proc/meminfo"));
+        let meminfo = read("/proc/meminfo");
+        let total = total_memory(&meminfo);
         let total = total.min(parent.inherited_limit().unwrap_or(total));
         let usage = parent.usage();
         let reserved = self.keep_reserve(parent, total, usage.working_set);
@@ -127,8 +132,11 @@ impl Monitor {
 
         let limit = parent.limit().unwrap_or(total).min(total);
         let is_short = policy::is_short(usage.unreclaimable, limit, &read("/proc/pressure/memory"));
+        let free = policy::free(usage.unreclaimable, limit, &meminfo);
+        self.free_bytes = free.map(|free| policy::free_to_report(free, self.free_bytes, limit));
         MemoryReport {
             has_pressure: self.pressure.sample(is_short),
+            free_bytes: self.free_bytes,
             oom_kills: recent.take(MAX_FINDINGS).collect(),
         }
     }

@@ -30,6 +30,21 @@ pub(super) fn is_short(unreclaimable: u64, limit: u64, stalls: &str) -> bool {
     unreclaimable > limit - limit / 20 || percent.is_some_and(|it| it >= STALL_PERCENT)
 }
 
+/// What containers can still use, within their limit and beside the host's processes. `meminfo` is the text
+/// of `/proc/meminfo`.
+pub(super) fn free(unreclaimable: u64, limit: u64, meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    let available_kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(limit.saturating_sub(unreclaimable).min(available_kib.saturating_mul(1024)))
+}
+
+/// The `reported` figure while it is close to `free`, because each change is a write to the replicated state.
+pub(super) fn free_to_report(free: u64, reported: Option<u64>, limit: u64) -> u64 {
+    let Some(reported) = reported else { return free };
+    let tolerance = (free.min(reported) / 2).max(limit / 50);
+    if free.abs_diff(reported) <= tolerance { reported } else { free }
+}
+
 /// Debounces shortages, because each change is a write to the replicated state.
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
@@ -81,6 +96,29 @@ mod tests {
 
         assert!(is_short(96, 100, "") && is_short(0, 100, &stalls("12.50")));
         assert!(!is_short(90, 100, &stalls("2.00")));
+    }
+
+    #[test]
+    fn free_memory_is_bounded_by_the_limit_and_by_the_host() {
+        let meminfo = "MemTotal:  8000 kB\nMemAvailable:    2 kB\n";
+
+        assert_eq!(free(900, 1000, meminfo), Some(100));
+        assert_eq!(free(900, 9000, meminfo), Some(2048));
+        assert_eq!(free(900, 1000, ""), None);
+    }
+
+    #[test]
+    fn reported_free_memory_follows_only_large_changes() {
+        for (free, reported, expected) in [
+            (500, None, 500),
+            (400, Some(500), 500),
+            (300, Some(500), 300),
+            (800, Some(500), 800),
+            (5, Some(20), 20),
+            (5, Some(60), 5),
+        ] {
+            assert_eq!(free_to_report(free, reported, 1000), expected, "{free} after {reported:?}");
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::{fs, io};
 
 use futures::future::BoxFuture;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use swarm_pool::{Pool, Usage, subvolume};
+use swarm_pool::{Pool, Pressure, Usage, subvolume};
 use swarm_types::fault::{CopyFault, Output};
 use swarm_types::object::pool::PoolReport;
 use tokio::time::timeout;
@@ -174,8 +174,9 @@ impl Runtime {
 
 fn inspect(dir: &Path, pool: &Pool) -> Result<Option<PoolReport>, Error> {
     match pool.open().and_then(|()| pool.maintain()) {
-        Ok(Usage { size, used, room, is_full, .. }) => {
-            Ok(Some(PoolReport { size, used, room, is_full, ..PoolReport::default() }))
+        Ok(Usage { size, used, room, is_full, is_tight, pressure, .. }) => {
+            let is_tight = is_tight || pressure != Pressure::None;
+            Ok(Some(PoolReport { size, used, room, is_full, is_tight, ..PoolReport::default() }))
         }
         Err(error) => {
             let unavailable = unavailable(dir)?;

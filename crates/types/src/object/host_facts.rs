@@ -51,6 +51,9 @@ pub struct HostFacts {
     pub is_renewal_overdue: bool,
     /// Whether the host has been short of memory for a minute.
     pub has_memory_pressure: bool,
+    /// Roughly how many more bytes of memory containers can use; `None` if the node cannot tell. It follows
+    /// only large changes, and is more exact when little is free.
+    pub free_memory_bytes: Option<u64>,
     /// Running containers that have lost a process to the OOM killer within the last hour.
     pub oom_kills: Vec<OomKill>,
     /// Published ports that pass the host's firewall, although it closes them for the host's processes.

@@ -16,6 +16,8 @@ pub struct PoolReport {
     pub room: u64,
     /// Little is free, and it cannot grow.
     pub is_full: bool,
+    /// More data in it, or on its disk, would soon push out history.
+    pub is_tight: bool,
     /// Why the node cannot use it; `None` if it can.
     pub fault: Option<CopyFault>,
     /// Names of the local volumes that this fault hides.

@@ -88,7 +88,7 @@ fields! {
     HostFacts {
         tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,
         certificate_expires_at, is_renewal_overdue,
-        has_memory_pressure, oom_kills, exposed_ports, crashing_containers
+        has_memory_pressure, free_memory_bytes, oom_kills, exposed_ports, crashing_containers
     }
     CrashingContainer { name }
     OomKill { container, cause }
@@ -190,7 +190,7 @@ fields! {
     StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
     StackRevision { deployment, number }
     SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished, joins_history }
-    PoolReport { size, used, room, is_full, fault, unavailable, histories, holders }
+    PoolReport { size, used, room, is_full, is_tight, fault, unavailable, histories, holders }
     SpaceHolder { kind, volume, snapshot, bytes }
     HistoryShortfall { volume, name, fault, is_cut, oldest }
     LostWrites { node, since, until }
