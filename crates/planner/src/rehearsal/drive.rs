@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the copy of the data, or the revision that fits the data | cannot rehearse | failed |
 //! | the release, or a check | failed | failed |
-//! | a node, the client, or a user who changes the fork | cannot rehearse | cannot rehearse |
+//! | a node or its memory or disk, the client, or a user who changes the fork | cannot rehearse | cannot rehearse |
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use swarm_types::{
     Timestamp,
 };
 
-use super::cleanup;
+use super::{cleanup, room};
 use crate::facts::stack::{newest, services_of};
 use crate::plan::builder::PlanBuilder;
 
@@ -171,6 +171,9 @@ fn judge(view: &Snapshot, rehearsal: &Rehearsal, now: ClusterTime) -> Next {
     // What fails after the loss of a node says nothing about the release or the backup.
     if let Some(host) = lost_host(view, &fork) {
         return Next::Abandon(format!("node {host} went down"));
+    }
+    if let Some(shortage) = room::shortage(view, &fork) {
+        return Next::Abandon(shortage.to_string());
     }
     let next = match rehearsal.phase {
         Phase::Starting => failed_copy(view, rehearsal)

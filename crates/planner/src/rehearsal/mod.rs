@@ -8,10 +8,11 @@
 //! [`start`] makes the fork and sends it the release, both as ordinary deploys of the [`specs`] that the stack
 //! has before and after that release. [`drive`] follows the fork's deployments and checks to a verdict, and
 //! [`cleanup`] removes the fork. All of it is decided from the replicated record, so no step needs the client or
-//! the leader that began it.
+//! the leader that began it. [`room`] keeps the fork from taking what production needs.
 
 mod cleanup;
 pub(crate) mod drive;
 pub(crate) mod refusal;
+mod room;
 mod specs;
 pub(crate) mod start;

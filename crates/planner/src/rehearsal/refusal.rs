@@ -2,6 +2,7 @@
 
 use swarm_types::Refusal;
 
+use super::room::Shortage;
 use crate::admission::Rejection;
 
 /// Why a request for a rehearsal is refused. Nothing is recorded then.
@@ -51,6 +52,8 @@ pub(super) enum Obstacle {
     Rejected(#[from] Rejection),
     #[error("the fork is refused: {0}")]
     Refused(#[from] Refusal),
+    #[error(transparent)]
+    NoRoom(#[from] Shortage),
     #[error("{why}")]
     Blocked { why: String },
 }

@@ -9,6 +9,7 @@
 //! | a stopped service | no such service, unless the whole stack is stopped |
 //! | the service `shop_db` | that name as an alias, because applications may use it |
 //! | a volume without a copy | an empty volume |
+//! | reserved CPUs or memory | no such reservation, so that it keeps no other task pending |
 //! | an update that continues or rolls back after a failure | one that pauses |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,7 @@ use swarm_types::spec::{Annotations, EXTERNAL_LABEL, NAMESPACE_LABEL, VERSION_OF
 use swarm_types::volume_names::{PLACEHOLDER, SLOT};
 use swarm_types::{IdSource, NetworkId, Object, Service, ServiceId, ServiceKind};
 
+use super::room::Demand;
 use crate::admission::image_metadata::ImageReadings;
 use crate::deployment::images::released_spec;
 use crate::deployment::restore::spec_at_fork;
@@ -145,6 +147,18 @@ impl<'v> Selection<'v> {
         mounts.map(|mount| mount.name).collect()
     }
 
+    /// What each task of the fork is expected to need. A service that isn't replicated counts once.
+    pub(super) fn demands(&self) -> Vec<Demand> {
+        let mut demands = Vec::new();
+        for spec in self.included.values() {
+            for mounts in self.mounts_by_slot(spec) {
+                let volumes = mounts.into_iter().map(|mount| mount.name).collect();
+                demands.push(Demand::of(&spec.task, volumes));
+            }
+        }
+        demands
+    }
+
     /// What the managers have read about the images. Admission takes that from no submitted spec.
     pub(super) fn images(&self) -> ImageReadings {
         let known = self
@@ -171,6 +185,10 @@ impl<'v> Selection<'v> {
     }
 
     fn mounts(&self, spec: &ServiceSpec) -> Vec<TrackedMount> {
+        self.mounts_by_slot(spec).concat()
+    }
+
+    fn mounts_by_slot(&self, spec: &ServiceSpec) -> Vec<Vec<TrackedMount>> {
         // A service that was removed since the backup has no id.
         let stored = self.view.service_by_name(&spec.annotations.name);
         let mounter = Mounter::of_spec(stored.map_or(ServiceId::MIN, |service| service.id), spec);
@@ -178,7 +196,7 @@ impl<'v> Selection<'v> {
             ServiceMode::Replicated { replicas } => replicas.min(MAX_SLOTS),
             _ => 1,
         };
-        (1..=slots).flat_map(|slot| mounter.planned_in(self.view, slot)).collect()
+        (1..=slots).map(|slot| mounter.planned_in(self.view, slot)).collect()
     }
 
     /// The spec's dependencies within the fork. An omitted service passes on its own: an application that waits
@@ -226,6 +244,8 @@ impl Renaming<'_> {
         if let Some(update) = &mut spec.update {
             update.failure_action = FailureAction::Pause;
         }
+        spec.task.resources.reservations.nano_cpus = 0;
+        spec.task.resources.reservations.memory_bytes = 0;
         for attachment in &mut spec.task.networks {
             let NetworkTarget::Network(id) = &mut attachment.target else { continue };
             *id = self.add_network(*id, ids);

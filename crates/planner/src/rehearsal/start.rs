@@ -14,6 +14,7 @@ use swarm_types::{Change, ClusterTime, IdSource, RequestId, Timestamp};
 
 use super::drive::{Next, ROLLOUT_LIMIT, advance};
 use super::refusal::{Obstacle, RehearsalRefusal};
+use super::room;
 use super::specs::{Selection, copied};
 use crate::admission::{AdmissionContext, Submission, admit, as_proposed};
 use crate::deployment::{DeployPlan, DeploymentOrigin};
@@ -147,6 +148,23 @@ fn fork_plan(
     check_name(cx.view, stack)?;
     let mut data = request.data.clone();
     data.fork = Fork { source: stack.to_owned(), allows_outbound: false };
+    // A standby node may be down, lack room, or not suit the services.
+    if let Some(on_standby) = room::on_standby_nodes(cx.view, &data)
+        && let Ok(plan) = fork_plan_with(cx, request, on_standby, ids)
+    {
+        return Ok(plan);
+    }
+    fork_plan_with(cx, request, data, ids)
+}
+
+/// Plans the fork on `data`, which replaces that of the request.
+fn fork_plan_with(
+    cx: AdmissionContext<'_>,
+    request: &RehearsalRequest,
+    data: ForkRequest,
+    ids: &mut IdSource,
+) -> Result<DeployPlan, Obstacle> {
+    let stack = request.stack.as_str();
     let selection = Selection::for_data(cx.view, stack, request.trigger, &data);
     let mut empty_volumes = selection.volumes();
     let copied = copied(cx.view, stack, &data);
@@ -167,6 +185,7 @@ fn fork_plan(
     };
     let fork = StackSpec { data_from: Some(data), ..selection.to_fork(cx.caller, ids) };
     let mut plan = deploy(cx, rehearsal, &selection, fork, request.origin.clone(), ids)?;
+    room::check(cx.view, &selection.demands(), &room::copy_nodes(&plan.changes))?;
     // The freeze concerns production, so the user is told.
     if is_current {
         let after = cx.view.after(&plan.changes)?;

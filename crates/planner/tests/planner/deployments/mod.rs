@@ -24,6 +24,7 @@ mod plans;
 mod protection;
 mod references;
 mod refusals;
+mod rehearsal_room;
 mod rehearsals;
 mod renames;
 mod replaced_binds;

@@ -66,7 +66,7 @@ fn with_check(mut files: StackSpec, image: &str) -> StackSpec {
     files
 }
 
-fn running(files: &StackSpec) -> Rig {
+pub(super) fn running(files: &StackSpec) -> Rig {
     let mut rig = Rig::with_disk();
     rig.world.found_as(Default::default());
     assert_eq!(rig.deploy(files), DeploymentState::Completed);
@@ -89,7 +89,7 @@ impl Rig {
         plan(cx, &mut self.ids)
     }
 
-    fn rehearsal_request(&mut self, trigger: Trigger) -> RehearsalRequest {
+    pub(super) fn rehearsal_request(&mut self, trigger: Trigger) -> RehearsalRequest {
         let state = RestoreSource {
             volume: "s_data".to_owned(),
             kind: SourceKind::Local,
@@ -113,23 +113,23 @@ impl Rig {
         }
     }
 
-    fn start_rehearsal(&mut self, request: &RehearsalRequest) {
+    pub(super) fn start_rehearsal(&mut self, request: &RehearsalRequest) {
         let plan = self.with_context(|cx, ids| start_rehearsal(cx, request, ids));
         self.propose(&plan.expect("no other rehearsal runs"));
     }
 
-    fn begin_rehearsal(&mut self, trigger: Trigger) {
+    pub(super) fn begin_rehearsal(&mut self, trigger: Trigger) {
         let request = self.rehearsal_request(trigger);
         self.start_rehearsal(&request);
     }
 
     /// The release's record, or else the backup's.
-    fn rehearsal(&self) -> Rehearsal {
+    pub(super) fn rehearsal(&self) -> Rehearsal {
         self.world.view().rehearsals()[0].clone()
     }
 
     /// Lets the node work until the rehearsal has reached or passed the phase. No phase may take 100 s.
-    fn rehearse_until(&mut self, phase: Phase) {
+    pub(super) fn rehearse_until(&mut self, phase: Phase) {
         for _ in 0..100 {
             if self.rehearsal().phase >= phase {
                 return;
@@ -152,7 +152,7 @@ impl Rig {
         self.propose(&plan.unwrap_or_else(|error| panic!("{error}: {:#?}", self.rehearsal())));
     }
 
-    fn verdict(&mut self) -> Outcome {
+    pub(super) fn verdict(&mut self) -> Outcome {
         self.rehearse_until(Phase::Cleaning);
         self.rehearsal().outcome.expect("it has a verdict")
     }
@@ -164,7 +164,7 @@ impl Rig {
     }
 
     /// The names of all objects and copies that belong to the fork.
-    fn leftovers(&self) -> Vec<String> {
+    pub(super) fn leftovers(&self) -> Vec<String> {
         let view = self.world.view();
         let mut names = Vec::from_iter(view.services().map(|it| it.spec.annotations.name.clone()));
         names.extend(view.networks().map(|it| it.spec.annotations.name.clone()));
@@ -177,7 +177,7 @@ impl Rig {
     }
 
     #[track_caller]
-    fn assert_cleans_up(&mut self) {
+    pub(super) fn assert_cleans_up(&mut self) {
         self.rehearse_until(Phase::Ended);
         assert_eq!(self.leftovers(), [""; 0]);
         assert!(self.world.view().nodes().any(|node| node.volume("s_data").is_some()));
@@ -190,7 +190,7 @@ impl Rig {
 }
 
 #[track_caller]
-fn assert_outcome(outcome: &Outcome, verdict: Verdict, cause: &str) {
+pub(super) fn assert_outcome(outcome: &Outcome, verdict: Verdict, cause: &str) {
     assert!(outcome.verdict == verdict && outcome.cause.contains(cause), "{outcome:?}");
 }
 
