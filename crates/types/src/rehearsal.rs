@@ -11,10 +11,19 @@ use crate::{ClusterTime, RequestId, TaskId, Timestamp};
 /// Label of a job: it runs at the end of each rehearsal, and nowhere else.
 pub const CHECK_LABEL: &str = "swarm.rehearsal.check";
 
+const FORK_SUFFIX: &str = "-rehearsal";
+
 /// The name of the fork on which a stack is rehearsed.
 #[must_use]
 pub fn fork_name(stack: &str) -> String {
-    format!("{stack}-rehearsal")
+    format!("{stack}{FORK_SUFFIX}")
+}
+
+/// Whether a node's volume or copy is named like those of a rehearsal's fork. Other stacks may use such names
+/// too, so this is no reason to delete it.
+#[must_use]
+pub fn is_named_like_rehearsal(volume: &str) -> bool {
+    volume.contains(&format!("{FORK_SUFFIX}_"))
 }
 
 /// Whether a service belongs to a fork with the name that rehearsals use. That fork may have been kept.

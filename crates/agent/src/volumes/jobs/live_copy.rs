@@ -36,6 +36,8 @@ pub(super) async fn copy(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let staging = job.staging_dir().await?;
     let mut sources = Vec::new();
     for volume in &job.spec.volumes {
+        // The snapshot's folders have no names, so this one tells the pool whether a rehearsal takes the space.
+        staging.empty_folder(&format!(".{}", copy_name(volume))).await?;
         sources.push(open(job, source_of(volume)?, &staging).await?);
     }
     let taken = barrier::take(job, &sources, &staging).await;

@@ -9,6 +9,7 @@ use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_types::Volume;
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
+use swarm_types::rehearsal::fork_name;
 use tracing::{debug, info, warn};
 
 use super::job::{Job, done, pull_images};
@@ -48,11 +49,20 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
             warn!(%id, kind, volumes, error = %failure, "a volume job has failed");
             // A fork is disposable, so no history is given up for it.
             if !job.operation.copies_live_data() {
-                failure.want_space(job.runtime()).await;
+                // A rehearsal is not worth any history.
+                if !job.spec.volumes.iter().any(is_rehearsed) {
+                    failure.want_space(job.runtime()).await;
+                }
             }
             job.report(Report::Failed(field::put_fault(&failure.0))).await;
         }
     }
+}
+
+/// Whether the volume belongs to the fork of a rehearsal.
+fn is_rehearsed(volume: &Volume) -> bool {
+    let fork = volume.annotations.fields.fork.as_ref();
+    fork.is_some_and(|fork| volume.stack == fork_name(&fork.source))
 }
 
 /// The managers wait for the end of a job without a limit, so a panic must be reported too.

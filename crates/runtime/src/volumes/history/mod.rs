@@ -6,13 +6,14 @@
 //! - [`folder`] and [`records`]: the files of one volume's history.
 //! - [`adding`]: the ways into the history, and back out into a copy.
 //! - [`retention`] and [`thinning`] decide which snapshots go, by age and for space. [`inventory`] measures
-//!   them, and [`upkeep`] deletes them.
+//!   them, and [`upkeep`] deletes them. [`reprieve`] lets a rehearsal go first.
 //! - [`shortfalls`]: what the managers learn about incomplete histories.
 
 mod adding;
 mod folder;
 mod inventory;
 mod records;
+mod reprieve;
 mod retention;
 mod shortfalls;
 #[cfg(test)]

@@ -19,6 +19,7 @@ use tracing::warn;
 use super::READ;
 use super::folder::Folder;
 use super::inventory::{self, Family};
+use super::reprieve::{Reprieve, has_rehearsal};
 use super::retention::ExpiryClock;
 use super::shortfalls::shortfall;
 use super::thinning;
@@ -101,10 +102,11 @@ impl Runtime {
     pub(in crate::volumes) async fn keep_space_free(&self) -> Infallible {
         let mut reports = self.pool_report.subscribe();
         let mut pause = None;
+        let mut reprieve = Reprieve::default();
         loop {
             // `self` has the sender, so this returns only with a working pool.
             drop(reports.wait_for(|it| it.as_ref().is_some_and(|it| it.fault.is_none())).await);
-            if let Err(error) = self.free_space(&mut pause).await {
+            if let Err(error) = self.free_space(&mut pause, &mut reprieve).await {
                 warn!(%error, "cannot free space in the pool; retrying");
                 sleep(SHORTAGE_PAUSE).await;
             }
@@ -113,7 +115,11 @@ impl Runtime {
     }
 
     /// Deletes snapshots while that is needed and helps, and then moves one chunk if that is due.
-    async fn free_space(&self, pause: &mut Option<Pause>) -> Result<(), Error> {
+    async fn free_space(
+        &self,
+        pause: &mut Option<Pause>,
+        reprieve: &mut Reprieve,
+    ) -> Result<(), Error> {
         let pool = Arc::clone(&self.volume_pool);
         if self.on_disk(READ, move |dir| make_way(dir, &pool)).await? {
             *pause = None;
@@ -121,8 +127,13 @@ impl Runtime {
         let pool = Arc::clone(&self.volume_pool);
         let mut usage = self.pool_usage().await?;
         pause.take_if(|it| it.until <= Instant::now() || usage.pressure > it.pressure);
+        reprieve.end_without(usage.pressure);
         while pause.is_none() && may_need_thinning(&usage) {
             let started = Instant::now();
+            let has_rehearsal = self.on_disk(READ, |dir: &Path| Ok(has_rehearsal(dir))).await?;
+            if reprieve.holds(usage.pressure, has_rehearsal, started) {
+                break;
+            }
             let victims = self.on_disk(READ, move |dir| victims(dir, &usage)).await?;
             let Some(first) = victims.first() else {
                 *pause = Some(Pause::after(started, usage.pressure));
