@@ -14,6 +14,8 @@ use crate::text::parse_duration;
 pub const BACKUP_SCHEDULE_LABEL: &str = "swarm.backup.schedule";
 /// Label with the time zone of that line.
 pub const BACKUP_TIME_ZONE_LABEL: &str = "swarm.backup.timezone";
+/// Label with the cron line at which the backups of the volume's stack are rehearsed.
+pub const BACKUP_VERIFY_LABEL: &str = "swarm.backup.verify";
 /// Label with the [`Retention`].
 pub const BACKUP_KEEP_LABEL: &str = "swarm.backup.keep";
 /// Label with a shell command that runs in a task before each backup.
@@ -50,6 +52,8 @@ pub const PLAIN_MAX_PAUSE: Duration = Duration::from_secs(20);
 pub struct VolumePolicy {
     /// When backups start.
     pub schedule: Option<ScheduleSpec>,
+    /// See [`BACKUP_VERIFY_LABEL`]. Only set together with `schedule`, whose time zone it has.
+    pub verify: Option<ScheduleSpec>,
     /// Which backups stay; see [`Retention::of_group`].
     pub retention: Option<Retention>,
     /// See [`BACKUP_BEFORE_LABEL`].
@@ -130,6 +134,7 @@ mod tests {
             (SCOPE_LABEL, &["single", "per-node"][..], &["global"][..]),
             (BACKUP_SCHEDULE_LABEL, &["@daily", "0 3 * * *"], &["", "daily", "61 * * * *"]),
             (BACKUP_TIME_ZONE_LABEL, &[], &["Europe/Berlin"]),
+            (BACKUP_VERIFY_LABEL, &[], &["@weekly", "true"]),
             (BACKUP_KEEP_LABEL, &["all", "last=1, yearly=2"], &["", "7", "daily=0", "within=5m"]),
             (BACKUP_BEFORE_LABEL, &["pg_dump"], &[""]),
             (BACKUP_SERVICE_LABEL, &[], &["db"]),
@@ -150,6 +155,22 @@ mod tests {
                 assert!(read(key, value).unwrap_err().contains(key), "{key}={value}");
             }
         }
+    }
+
+    #[test]
+    fn verification_follows_the_time_zone_of_the_backups() {
+        let labels = [
+            (BACKUP_SCHEDULE_LABEL, "@daily"),
+            (BACKUP_TIME_ZONE_LABEL, "Europe/Berlin"),
+            (BACKUP_VERIFY_LABEL, "0 5 * * 0"),
+        ];
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+
+        let policy = Annotations::of(Kind::Volume, String::new(), labels).fields.policy;
+
+        let verify = policy.verify.unwrap();
+        assert_eq!(verify.line, "0 5 * * 0");
+        assert_eq!(verify.zone.as_deref(), Some("Europe/Berlin"));
     }
 
     #[test]

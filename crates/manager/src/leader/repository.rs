@@ -137,8 +137,12 @@ async fn recover_last_backup(core: &Core, root: &Root, volume: &Volume) -> Resul
     let Some(last) = last else { return Ok(()) };
     let taken_at = Timestamp(0).after(last.time.duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut activity = volume.activity.clone();
-    activity.last_backup =
-        Some(BackupRecord { snapshot: last.id, taken_at, is_partial: last.path.is_some() });
+    activity.last_backup = Some(BackupRecord {
+        snapshot: last.id,
+        taken_at,
+        is_partial: last.path.is_some(),
+        revision: last.revision,
+    });
     let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
     commit(core, ObjectId::Volume(volume.id), volume.meta, change).await
 }

@@ -59,6 +59,7 @@ pub fn update_labels(
     check_fork(view, volume, &annotations)?;
 
     let policy = &annotations.fields.policy;
+    check_verify(name, &volume.stack, policy)?;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
         warnings.extend(missing_repository(view, name, policy).map(|fault| fault.with_advice()));
     }
@@ -155,6 +156,18 @@ pub(super) fn check_scope(
         }
         None => Ok(()),
     }
+}
+
+/// Refuses the verification of backups for a volume without a stack, which has nothing to fork.
+pub(super) fn check_verify(
+    name: &str,
+    stack: &str,
+    policy: &VolumePolicy,
+) -> Result<(), VolumeRefusal> {
+    if policy.verify.is_some() && stack.is_empty() {
+        return Err(VolumeRefusal::VerifyWithoutStack { volume: name.to_owned() });
+    }
+    Ok(())
 }
 
 /// A warning if the policy asks for backups that cannot start.

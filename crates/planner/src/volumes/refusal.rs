@@ -3,6 +3,7 @@
 use swarm_types::Refusal;
 use swarm_types::fault::TaskFault;
 use swarm_types::object::volume::SCOPE_LABEL;
+use swarm_types::volume_policy::BACKUP_VERIFY_LABEL;
 
 use crate::facts::size_error::SizeError;
 
@@ -64,6 +65,15 @@ pub enum VolumeRefusal {
     CopyOfPerNode {
         /// The label's key.
         key: String,
+        /// The volume's name.
+        volume: String,
+    },
+    /// A volume without a stack asks for the verification of its backups.
+    #[error(
+        "label {BACKUP_VERIFY_LABEL} starts a fork of a stack, but volume {volume} belongs to \
+         none: declare the volume in a stack's compose file, or remove the label"
+    )]
+    VerifyWithoutStack {
         /// The volume's name.
         volume: String,
     },

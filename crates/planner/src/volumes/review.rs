@@ -17,7 +17,7 @@ use super::creation::initial_scope;
 use super::declaration::{Declaration, Declarer, kept_labels};
 use super::failover;
 use super::instances::node_limit;
-use super::labels::{check_scope, ineffective_labels, missing_repository};
+use super::labels::{check_scope, check_verify, ineffective_labels, missing_repository};
 use super::locate::{discover, locate};
 use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
@@ -303,6 +303,10 @@ impl Findings {
         }
         self.errors.extend(name_clash(view, spec, name));
         self.errors.extend(check_scope(name, scope, &mount.labels).err());
+        // A service without a stack may mount a stack's volume.
+        let owner = view.volume_by_name(name).map(|volume| volume.stack.as_str());
+        let stack = owner.filter(|stack| !stack.is_empty()).unwrap_or(spec.annotations.stack());
+        self.errors.extend(check_verify(name, stack, &mount.fields.policy).err());
         let missing = missing_repository(view, name, &mount.fields.policy);
         self.warnings.extend(missing.map(|fault| fault.with_advice()));
     }

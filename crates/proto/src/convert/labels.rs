@@ -65,6 +65,7 @@ mirror!(OwnCertificate { chain: same, key: same });
 mirror!(ScheduleSpec { line: same, zone: same, overlap: word });
 mirror!(VolumePolicy {
     schedule: maybe,
+    verify: maybe,
     retention: maybe,
     before: same,
     service: same,

@@ -82,7 +82,9 @@ mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
     as { expected_pause_ns = expected_pause: span });
 mirror!(OperationOutcome { id: id, kind: word, fault: maybe_fault, warnings: faults }
     as { ended_at_ns = ended_at: time, pause_ns = pause: span });
-mirror!(BackupRecord { snapshot: same, is_partial: same } as { taken_at_ns = taken_at: time });
+mirror!(BackupRecord { snapshot: same, is_partial: same, revision: maybe } as {
+    taken_at_ns = taken_at: time,
+});
 mirror!(StandbyCopy { node: id, name: same, snapshot: same } as {
     taken_at_ns = taken_at: time,
     round_started_at_ns = round_started_at: time,

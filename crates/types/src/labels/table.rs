@@ -610,6 +610,17 @@ pub const LABELS: &[Label] = &[
         },
     },
     Label {
+        key: policy::BACKUP_VERIFY_LABEL,
+        kinds: &[Volume],
+        value: "a cron line, such as 0 5 * * 0",
+        field: "policy.verify",
+        effect: "At these times, the stack's newest backups are restored into a fork and started.",
+        set: |it, _, text| {
+            let zone = need(&mut it.policy.schedule, policy::BACKUP_SCHEDULE_LABEL)?.zone.clone();
+            some(&mut it.policy.verify, Some(ScheduleSpec { zone, ..cron(text)? }))
+        },
+    },
+    Label {
         key: policy::BACKUP_KEEP_LABEL,
         kinds: &[Volume],
         value: "all, or rules such as within=48h,daily=7,weekly=4 (also last, hourly, \

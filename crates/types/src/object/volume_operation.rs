@@ -321,6 +321,8 @@ pub struct BackupRecord {
     pub taken_at: Timestamp,
     /// It has only the folder of `swarm.backup.path`.
     pub is_partial: bool,
+    /// The release that the data belongs to; `None` if the stack had no recorded deployment.
+    pub revision: Option<StackRevision>,
 }
 
 /// A consistent copy on another node.

@@ -222,6 +222,7 @@ fn record(
                     snapshot: snapshot(),
                     taken_at: taken_at.wall(clock.ahead),
                     is_partial: volume.policy().path.is_some(),
+                    revision: operation.data_revision,
                 });
                 warn_if_alone(volume, &mut activity);
                 // Remember the retention under which this backup was saved, so that rolling back a label

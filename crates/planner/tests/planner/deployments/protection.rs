@@ -213,8 +213,12 @@ fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
         if has_backup {
             let Volume { id, mut activity, .. } = pg(&rig);
             let snapshot = "a".repeat(64);
-            activity.last_backup =
-                Some(BackupRecord { snapshot, taken_at: Timestamp(1), is_partial: false });
+            activity.last_backup = Some(BackupRecord {
+                snapshot,
+                taken_at: Timestamp(1),
+                is_partial: false,
+                revision: None,
+            });
             rig.world.change(Change::SetVolumeActivity(id, Box::new(activity)));
         }
 

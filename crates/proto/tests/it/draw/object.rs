@@ -182,7 +182,7 @@ fields! {
     PhaseResult { phase, pauses, age, snapshots, warnings }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
-    BackupRecord { snapshot, taken_at, is_partial }
+    BackupRecord { snapshot, taken_at, is_partial, revision }
     StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead }
     OldCopy { generation, name, left_at, reason, lost_writes, replaced_by, cause, revision, rewound_to }
     Restore { source, owner, old_copy, needs_pool, max_pause, stack }

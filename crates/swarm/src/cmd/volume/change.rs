@@ -68,6 +68,7 @@ Removing the last of these labels moves the volume out again, with another stop.
 Labels:
   swarm.backup.schedule    Cron line of the backups, such as '0 3 * * *'
   swarm.backup.timezone    Time zone of that line, such as Europe/Berlin [default: UTC]
+  swarm.backup.verify      Cron line at which the stack's newest backups are restored into a fork and started
   swarm.backup.keep        Backups to keep, or all [default: within=48h,daily=7,weekly=4]
   swarm.backup.before      Shell command that runs in a task before each backup, such as a dump
   swarm.backup.service     Service in whose task that command runs
