@@ -66,9 +66,46 @@ pub(super) fn record_damage(
     }
 }
 
+/// The volume whose backup a fork's `copy` restores, with the activity that it has after the repository was
+/// read with that `fault`. `None` if its known damage stays the same.
+///
+/// restic reuses damaged data in later backups, unless the record makes the node read them back.
+pub(super) fn damage_of_original<'v>(
+    view: &'v Snapshot,
+    copy: &Volume,
+    fault: Option<&OperationFault>,
+) -> Option<(&'v Volume, VolumeActivity)> {
+    let fork = copy.annotations.fields.fork.as_ref()?;
+    let source = copy.operation()?.backup_source()?;
+    let original: &Volume = view.volume_by_name(&source.volume)?;
+    if original.stack != fork.source || source.id.is_empty() {
+        return None;
+    }
+    let is_damaged = match fault {
+        // The fault may be that of another volume in the same restore.
+        Some(OperationFault::Copy(CopyFault::IncompleteSnapshot { snapshot, .. })) => {
+            snapshot.starts_with(&source.id)
+        }
+        _ => is_damage(original, fault),
+    };
+    let mut activity = original.activity.clone();
+    let last_check = activity.outcome(OperationKind::Check);
+    let has_failed_check = last_check.is_some_and(|last| shows_damage(original, last));
+    if is_damaged {
+        activity.damaged_snapshot.clone_from(&source.id);
+    } else if fault.is_none() && !has_failed_check && activity.damaged_snapshot == source.id {
+        activity.damaged_snapshot.clear();
+    }
+    (activity != original.activity).then_some((original, activity))
+}
+
 /// Whether an operation has failed because the volume's repository is damaged.
 fn shows_damage(volume: &Volume, outcome: &OperationOutcome) -> bool {
-    match &outcome.fault {
+    is_damage(volume, outcome.fault.as_ref())
+}
+
+fn is_damage(volume: &Volume, fault: Option<&OperationFault>) -> bool {
+    match fault {
         Some(OperationFault::Copy(CopyFault::IncompleteSnapshot { .. })) => true,
         // All volumes of a group share the outcome, but each has its own repository.
         Some(OperationFault::Copy(CopyFault::Damaged { address, .. })) => {

@@ -20,6 +20,7 @@ use super::failover::with_advice;
 use super::running::{Running, VolumeDecision, ended};
 use super::{obsolete, point};
 use crate::volumes::group::VolumeGroup;
+use crate::volumes::repository::damage_of_original;
 use crate::volumes::standby::{is_reported, record_round_time};
 use crate::volumes::target::check_target;
 
@@ -60,7 +61,11 @@ pub fn report_job(
                 volumes.map(|(volume, _)| Change::ReportVolumeProgress(volume.id, id, *progress));
             VolumeDecision { changes: changes.collect(), ..VolumeDecision::default() }
         }
-        JobReport::Failed(fault) => running.fail(with_advice(view, &running, fault.clone()), now),
+        JobReport::Failed(fault) => {
+            let mut decision = running.fail(with_advice(view, &running, fault.clone()), now);
+            record_read(view, &running, Some(fault), &mut decision);
+            decision
+        }
         // The report is of another phase, as when the node repeats it.
         JobReport::Done(result) if result.phase != phase => VolumeDecision::default(),
         // Only the leader ends the phase `Stopping`.
@@ -103,13 +108,29 @@ fn done(
         OperationPhase::Finishing => Ok(running.switch(view, clock.now)),
         _ => {
             if kind.switches_copy() {
-                return Ok(running.enter(OperationPhase::Stopping, clock.now));
+                let mut decision = running.enter(OperationPhase::Stopping, clock.now);
+                record_read(view, running, None, &mut decision);
+                return Ok(decision);
             }
             let mut decision = record_all(view, &results, clock);
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
             }
             Ok(decision)
+        }
+    }
+}
+
+/// Records in a fork's source what the fork's restore has shown about the source's backups.
+fn record_read(
+    view: &Snapshot,
+    running: &Running<'_>,
+    fault: Option<&OperationFault>,
+    decision: &mut VolumeDecision,
+) {
+    for (copy, _) in &running.volumes {
+        if let Some((original, activity)) = damage_of_original(view, copy, fault) {
+            decision.set(original, activity);
         }
     }
 }

@@ -47,6 +47,8 @@ const START_RETRY: Duration = Duration::from_secs(30);
 const START_PERIOD: Duration = Duration::from_secs(300);
 /// How long a release of its stack may delay a backup.
 const RELEASE_WAIT: Duration = Duration::from_secs(900);
+/// How long a fork that restores a stack's backups may delay the next one.
+const READER_WAIT: Duration = Duration::from_secs(1800);
 /// Time until the next attempt while another volume of the group is busy.
 const BUSY_RETRY: Duration = Duration::from_secs(5);
 
@@ -169,6 +171,9 @@ fn start(
     if kind == OperationKind::Backup && awaits_release(view, volume, now) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
+    if kind == OperationKind::Backup && awaits_reader(view, volume, now) {
+        return Step::Wait(Some(now.after(BUSY_RETRY)));
+    }
     let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
     let mut decision = VolumeDecision::default();
     if kind == OperationKind::Cleanup
@@ -271,6 +276,18 @@ fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime
 fn awaits_release(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
     newest(view, &volume.stack).is_some_and(|release| {
         release.status.state.is_active() && now.since(release.meta.created_at) < RELEASE_WAIT
+    })
+}
+
+/// Whether a backup waits for a fork that restores the backups of the volume's stack. A backup prunes the
+/// repository, which would look like damage to the reader.
+fn awaits_reader(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
+    view.volumes().any(|copy| {
+        let Some(fork) = &copy.annotations.fields.fork else { return false };
+        let Some(restore) = copy.operation() else { return false };
+        fork.source == volume.stack
+            && restore.backup_source().is_some()
+            && now.since(restore.started_at) < READER_WAIT
     })
 }
 
