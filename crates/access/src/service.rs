@@ -13,7 +13,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::volume_names::overlap;
-use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
+use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_VERIFY_LABEL, VolumePolicy};
 use swarm_types::{Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
@@ -99,9 +99,10 @@ fn check_admin_labels(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
 ) -> Result<(), Denied> {
-    let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));
-    if let Some((volume, _)) = backup_hooks(new).find(|hook| !is_known(hook)) {
-        return Err(hook_refusal(own, volume));
+    let known = old.map(admin_settings_of_mounts).unwrap_or_default();
+    let mut settings = admin_settings_of_mounts(new).into_iter();
+    if let Some((volume, (label, _))) = settings.find(|setting| !known.contains(setting)) {
+        return Err(label_refusal(own, label, volume));
     }
     let is_added =
         |source: &&str| old.is_none_or(|old| per_node_sources(old).all(|it| it != *source));
@@ -191,16 +192,34 @@ fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Resu
     own.check_present_data(spec)
 }
 
-/// The volumes of a spec that have a command before backups, each with that command.
-fn backup_hooks(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
-    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    mounts.filter_map(|it| Some((&it.source, it.volume.as_ref()?.fields.policy.before.as_ref()?)))
+/// A label's key and value.
+type Setting<'a> = (&'static str, &'a str);
+
+/// The labels of a volume that only an admin may set or change.
+///
+/// The command before a backup stays with the volume, and would run in each service that an admin later gives the
+/// volume. A scheduled verification forks the whole stack with an admin's rights, including its reserved data.
+pub(crate) fn admin_settings(policy: &VolumePolicy) -> Vec<Setting<'_>> {
+    let hook = policy.before.as_deref().map(|command| (BACKUP_BEFORE_LABEL, command));
+    let verify = policy.verify.as_ref().map(|times| (BACKUP_VERIFY_LABEL, times.line.as_str()));
+    hook.into_iter().chain(verify).collect()
 }
 
-/// The command stays with the volume. It would run in each service that an admin later gives the volume.
-pub(crate) fn hook_refusal(own: &Ownership<'_>, volume: &str) -> Denied {
+/// The [`admin_settings`] of a spec's mounts, each after its volume's name.
+fn admin_settings_of_mounts(spec: &ServiceSpec) -> Vec<(&str, Setting<'_>)> {
+    let mut all = Vec::new();
+    for mount in spec.task.container().into_iter().flat_map(|it| &it.mounts) {
+        let Some(options) = &mount.volume else { continue };
+        for setting in admin_settings(&options.fields.policy) {
+            all.push((mount.source.as_str(), setting));
+        }
+    }
+    all
+}
+
+pub(crate) fn label_refusal(own: &Ownership<'_>, label: &str, volume: &str) -> Denied {
     let advice = Grant::Advice("let an admin make the deploy that sets or changes this label");
-    own.caller.deny(format!("set the label {BACKUP_BEFORE_LABEL} of volume {volume}"), advice)
+    own.caller.deny(format!("set the label {label} of volume {volume}"), advice)
 }
 
 /// The sources of the mounts that ask for a copy on each node.

@@ -156,9 +156,10 @@ fn check_payload(
 fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), Denied> {
     let name = old.name();
     own.check_volume_data(name)?;
-    let [old_hook, new_hook] = [old, new].map(|it| it.policy().before.as_ref());
-    if new_hook.is_some() && new_hook != old_hook {
-        return Err(service::hook_refusal(own, name));
+    let known = service::admin_settings(old.policy());
+    let mut settings = service::admin_settings(new.policy()).into_iter();
+    if let Some((label, _)) = settings.find(|setting| !known.contains(setting)) {
+        return Err(service::label_refusal(own, label, name));
     }
     let [old_rules, new_rules] = [old, new].map(|it| it.policy().retention.unwrap_or_default());
     if new_rules.union(old_rules) != new_rules {

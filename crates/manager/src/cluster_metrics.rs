@@ -2,6 +2,7 @@
 
 mod jobs;
 mod routes;
+mod verifications;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -83,10 +84,20 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         families.extend(volumes::families(snapshot.volumes().map(AsRef::as_ref), now));
         let histories = history_statuses(&snapshot, now.wall(ahead));
         families.extend(volumes::history(snapshot.volumes().map(AsRef::as_ref), &histories));
+        families.extend(verified_backups(&snapshot));
         families.extend(volumes::pools(snapshot.nodes().map(AsRef::as_ref)));
         families.extend(routes::families(&snapshot, &core.requests.series()));
     }
     families
+}
+
+fn verified_backups(snapshot: &Snapshot) -> Vec<MetricFamily> {
+    let mut stacks = Vec::new();
+    for verification in swarm_planner::verifications(snapshot) {
+        let success = verification.rehearsal.and_then(|last| last.last_success.as_ref());
+        stacks.push((verification.stack, success));
+    }
+    verifications::families(&stacks)
 }
 
 fn gauge<const N: usize>(

@@ -246,6 +246,7 @@ impl Manager {
         loops.spawn(leader::certificates::run(core.clone()));
         loops.spawn(leader::cluster_backup::run(core.clone(), options.credentials.clone()));
         loops.spawn(leader::repository::run(core.clone()));
+        loops.spawn(leader::verification::run(core.clone()));
         loops.spawn(leader::alerts::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));
         loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));

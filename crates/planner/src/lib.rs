@@ -145,6 +145,8 @@ pub use rehearsal::start::{
     RehearsalRequest, check_rehearsal_turn, rehearsal_without_fork, rehearse_release,
     start_rehearsal,
 };
+pub use rehearsal::verification::schedule::due_verification;
+pub use rehearsal::verification::{Verification, verifications};
 pub use restore::{
     RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
     catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,

@@ -208,6 +208,8 @@ kinds! {
     VolumeUnavailable "volume_unavailable" Volume,
     /// A backup of a volume has failed, is overdue, or has frozen its tasks for long.
     Backup "backup" Volume,
+    /// The verification of a stack's backups has failed, could not run, or is overdue.
+    BackupVerification "backup_verification" Stack,
     /// A volume gets no snapshots, or its history is shorter than its label says.
     History "history" Volume,
     /// A standby copy has failed or is overdue, or an automatic failover could not use it.

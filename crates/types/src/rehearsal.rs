@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use crate::fork::Fork;
 use crate::spec::Annotations;
-use crate::{ClusterTime, RequestId, TaskId, Timestamp};
+use crate::text::human_duration;
+use crate::{ClusterTime, RequestId, TaskId, Timestamp, Volume};
 
 /// Label of a job: it runs at the end of each rehearsal, and nowhere else.
 pub const CHECK_LABEL: &str = "swarm.rehearsal.check";
@@ -66,6 +67,8 @@ pub struct Rehearsal {
     pub outcome: Option<Outcome>,
     /// The latest rehearsal of this stack and trigger that has passed, which may be this one.
     pub last_success: Option<Success>,
+    /// The [open failure](Self::open_failure) of the rehearsal that this one has replaced.
+    pub earlier_failure: Option<Outcome>,
 }
 
 impl Rehearsal {
@@ -85,6 +88,30 @@ impl Rehearsal {
     #[must_use]
     pub fn owns(&self, fork: Option<&Fork>) -> bool {
         fork.is_some_and(|fork| fork.source == self.stack)
+    }
+
+    /// The latest outcome that didn't pass, unless a rehearsal has passed since. "Cannot rehearse" doesn't
+    /// replace a failure, because it disproves nothing.
+    #[must_use]
+    pub fn open_failure(&self) -> Option<&Outcome> {
+        let earlier = self.earlier_failure.as_ref();
+        let Some(outcome) = &self.outcome else { return earlier };
+        match outcome.verdict {
+            Verdict::Verified | Verdict::Started => None,
+            Verdict::Failed => Some(outcome),
+            Verdict::CannotRehearse => {
+                earlier.filter(|earlier| earlier.verdict == Verdict::Failed).or(Some(outcome))
+            }
+        }
+    }
+
+    /// Whether it tried the backups of this volume's stack. False for a volume that was created afterwards,
+    /// as by a new stack of the same name.
+    #[must_use]
+    pub fn verifies(&self, volume: &Volume) -> bool {
+        self.trigger == Trigger::Backup
+            && volume.stack == self.stack
+            && volume.meta.wall_created_at() <= self.started_at
     }
 }
 
@@ -174,6 +201,21 @@ pub struct Success {
     pub data_at: Timestamp,
     /// As [`Rehearsal::empty_volumes`].
     pub empty_volumes: Vec<String>,
+}
+
+impl Success {
+    /// How long it took and what it didn't show, such as `in 4 minutes; shop_cache began empty`.
+    #[must_use]
+    pub fn details(&self) -> String {
+        let mut text = format!("in {}", human_duration(self.took).to_lowercase());
+        if self.verdict == Verdict::Started {
+            text += "; no check looked at the data";
+        }
+        if !self.empty_volumes.is_empty() {
+            text += &format!("; {} began empty", self.empty_volumes.join(", "));
+        }
+        text
+    }
 }
 
 /// The run of a migration or a check in the fork.

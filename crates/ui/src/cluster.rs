@@ -8,6 +8,7 @@ use swarm_client::{
 };
 use swarm_types::object::deployment::DeploymentView;
 use swarm_types::problem::{Problem, ProblemKind, Subject};
+use swarm_types::rehearsal::Rehearsal;
 use swarm_types::route::RouteStatus;
 use swarm_types::text::natural_cmp;
 use swarm_types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
@@ -40,6 +41,8 @@ pub(crate) struct Cluster {
     /// The changelog of the page's stack, service or deployment, newest first.
     pub(crate) changes: Vec<StackChange>,
     pub(crate) volumes: Vec<ClusterVolume>,
+    /// Read on the pages of a stack and of a volume.
+    pub(crate) rehearsals: Vec<Rehearsal>,
     pub(crate) routes: Vec<RouteStatus>,
     /// Why each node can or cannot run the page's task, while the task has no node.
     pub(crate) verdicts: Vec<NodeVerdict>,
@@ -198,6 +201,9 @@ impl Cluster {
         {
             self.volumes = client.cluster_volumes(STALE).await?.value;
             self.volumes.sort_by(|a, b| natural_cmp(a.volume.name(), b.volume.name()));
+        }
+        if matches!(page, Address::Stack(_) | Address::Volume(_)) {
+            self.rehearsals = client.stale_rehearsals().await?;
         }
         match page {
             Address::Overview | Address::Stacks => {

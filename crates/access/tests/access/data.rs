@@ -15,7 +15,9 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL};
+use swarm_types::volume_policy::{
+    BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, BACKUP_VERIFY_LABEL,
+};
 use swarm_types::{Change, ClusterTime, Node, VolumeId};
 use testkit::objects;
 
@@ -113,6 +115,33 @@ fn only_an_admin_sets_the_command_before_a_backup() {
     assert_verdict(world.write(&ann(), &[label("evil")]), BACKUP_BEFORE_LABEL, "volume");
     let release = world.update("shop_web", |it| container(it).image = "web:2".into());
     assert_verdict(world.write(&ann(), &[release, label("dump")]), "", "unchanged");
+}
+
+#[test]
+fn only_an_admin_schedules_the_verification_of_backups() {
+    let mut world = World::new();
+    let labels = |line: &str| {
+        let labels = [(BACKUP_SCHEDULE_LABEL, "@daily"), (BACKUP_VERIFY_LABEL, line)];
+        labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+    };
+    let set = |spec: &mut ServiceSpec, line| {
+        container(spec).mounts.clear();
+        mount(spec, "shop_own");
+        let options = VolumeOptions { labels: labels(line), ..VolumeOptions::default() };
+        container(spec).mounts[0].volume = Some(options);
+    };
+    let volume = world.0.volume_by_name("shop_own").unwrap().id;
+    let label = |line| {
+        Change::SetVolumeLabels(volume, Annotations::of(Kind::Volume, String::new(), labels(line)))
+    };
+
+    assert_spec(&world, |it| set(it, "@weekly"), BACKUP_VERIFY_LABEL, "spec");
+    assert_verdict(world.write(&ann(), &[label("@weekly")]), BACKUP_VERIFY_LABEL, "volume");
+
+    world.apply(&[world.update("shop_web", |it| set(it, "@weekly")), label("@weekly")]);
+    let release = world.update("shop_web", |it| container(it).image = "web:2".into());
+    assert_verdict(world.write(&ann(), &[release, label("@weekly")]), "", "unchanged");
+    assert_verdict(world.write(&ann(), &[label("@hourly")]), BACKUP_VERIFY_LABEL, "changed");
 }
 
 #[test]

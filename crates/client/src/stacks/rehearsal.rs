@@ -56,7 +56,7 @@ impl Client {
     ) -> Result<Rehearsal, ClientError> {
         let options = RehearsalOptions { keeps_fork, progress_deadline: deploy.progress_deadline };
         let started =
-            self.start_in_turn(&stack.name, Trigger::Release, None, options, &mut progress).await?;
+            self.start_in_turn(&stack.name, Trigger::Release, options, &mut progress).await?;
         let ready = self.await_phase(started, Phase::Ready, &mut progress).await?;
         if ready.phase == Phase::Ready {
             match self.send_release(&ready, stack, deploy).await {
@@ -68,7 +68,7 @@ impl Client {
         self.await_phase(ready, Phase::Cleaning, &mut progress).await
     }
 
-    /// Rehearses the backups in `data`. Otherwise as [`Self::rehearse_release`].
+    /// Rehearses the stack's newest backups, from the repository. Otherwise as [`Self::rehearse_release`].
     ///
     /// # Errors
     ///
@@ -76,12 +76,10 @@ impl Client {
     pub async fn rehearse_backup(
         &self,
         stack: &str,
-        data: &ForkRequest,
         options: RehearsalOptions,
         mut progress: impl FnMut(RehearsalProgress<'_>),
     ) -> Result<Rehearsal, ClientError> {
-        let started =
-            self.start_in_turn(stack, Trigger::Backup, Some(data), options, &mut progress).await?;
+        let started = self.start_in_turn(stack, Trigger::Backup, options, &mut progress).await?;
         self.await_phase(started, Phase::Cleaning, &mut progress).await
     }
 
@@ -107,8 +105,23 @@ impl Client {
         &'a self,
         stack: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Rehearsal>, ClientError>> {
+        self.read_rehearsals(v1::ListRehearsalsRequest { stale: false, stack: stack.to_owned() })
+    }
+
+    /// The rehearsals of all stacks from this manager's replica, so that it also answers without a leader.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::services`].
+    pub async fn stale_rehearsals(&self) -> Result<Vec<Rehearsal>, ClientError> {
+        self.read_rehearsals(v1::ListRehearsalsRequest { stale: true, stack: String::new() }).await
+    }
+
+    fn read_rehearsals(
+        &self,
+        request: v1::ListRehearsalsRequest,
+    ) -> BoxFuture<'_, Result<Vec<Rehearsal>, ClientError>> {
         Box::pin(async move {
-            let request = v1::ListRehearsalsRequest { stale: false, stack: stack.to_owned() };
             let listed = read!(self.control().list_rehearsals(request))?;
             let all: Result<_, _> = listed.rehearsals.into_iter().map(TryInto::try_into).collect();
             all.map_err(|error| self.unreadable(error))
@@ -128,18 +141,17 @@ impl Client {
         })
     }
 
-    /// Starts a rehearsal once no other one runs. Without `data`, it copies the stack's data at that moment.
+    /// Starts a rehearsal once no other one runs. The managers choose its data at that moment.
     async fn start_in_turn(
         &self,
         stack: &str,
         trigger: Trigger,
-        data: Option<&ForkRequest>,
         options: RehearsalOptions,
         progress: &mut impl FnMut(RehearsalProgress<'_>),
     ) -> Result<Rehearsal, ClientError> {
         let began = Instant::now();
         loop {
-            let error = match self.try_start(stack, trigger, data, options, progress).await {
+            let error = match self.try_start(stack, trigger, options, progress).await {
                 Ok(rehearsal) => return Ok(rehearsal),
                 Err(error) => error,
             };
@@ -159,7 +171,6 @@ impl Client {
         &self,
         stack: &str,
         trigger: Trigger,
-        data: Option<&ForkRequest>,
         options: RehearsalOptions,
         progress: &mut impl FnMut(RehearsalProgress<'_>),
     ) -> Result<Rehearsal, ClientError> {
@@ -167,7 +178,7 @@ impl Client {
         self.send_start(stack, trigger, None, options).await?;
         let fork = Fork { source: stack.to_owned(), allows_outbound: false };
         let current = ForkRequest::of_current_data(fork);
-        let started = self.send_start(stack, trigger, data.or(Some(&current)), options).await?;
+        let started = self.send_start(stack, trigger, Some(&current), options).await?;
         started.warnings.iter().for_each(|warning| progress(RehearsalProgress::Warning(warning)));
         field::part(started.rehearsal, "rehearsal").map_err(|error| self.unreadable(error))
     }
@@ -282,5 +293,6 @@ fn not_started(stack: &str, trigger: Trigger, cause: String) -> Rehearsal {
             ended_at: now,
         }),
         last_success: None,
+        earlier_failure: None,
     }
 }

@@ -10,7 +10,6 @@ use swarm_planner::{
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::history::SourceKind;
 use swarm_types::rehearsal::{Trigger, fork_name};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{IdSource, Refusal, RequestId};
@@ -25,7 +24,7 @@ use crate::{errors, origin};
 const MAX_ATTEMPTS: usize = 20;
 
 impl Control {
-    pub(super) async fn begin_rehearsal(
+    pub(crate) async fn begin_rehearsal(
         &self,
         id: RequestId,
         start: v1::StartRehearsalRequest,
@@ -47,12 +46,9 @@ impl Control {
             progress_deadline: Duration::from_nanos(start.progress_deadline_ns),
             origin: self.deployment_origin(id),
         };
-        // Otherwise the record could say that a backup works although nobody has read it.
-        let mut states = request.data.states.iter();
-        if trigger == Trigger::Backup && states.any(|state| state.kind != SourceKind::Backup) {
-            return Err(Status::invalid_argument(
-                "the rehearsal of a backup takes all its data from the repository",
-            ));
+        // Otherwise the record could say that the newest backups work although nobody has read them.
+        if trigger == Trigger::Backup && !request.data.states.is_empty() {
+            return Err(Status::invalid_argument("the managers choose the backups to rehearse"));
         }
         let policy = self.conflict_policy(false);
         let images = ImageReadings::new();
@@ -162,6 +158,9 @@ impl Control {
                     "another stack is being rehearsed".to_owned()
                 };
                 RefusalCode::Blocked.on(Status::failed_precondition(text))
+            }
+            RehearsalRefusal::BackupRuns { .. } => {
+                RefusalCode::Blocked.on(Status::failed_precondition(refusal.to_string()))
             }
             _ => Status::failed_precondition(refusal.to_string()),
         }

@@ -10,6 +10,7 @@
 //! - [`cluster_level`] ends an upgrade.
 //! - [`cluster_backup`] saves the state in the backup repository.
 //! - [`repository`] claims that repository, and notices another owner and lost backups.
+//! - [`verification`] starts the scheduled rehearsals of backups.
 //! - [`alerts`] sends problems and heartbeats to webhooks.
 //!
 //! Followers run the [`heartbeat_forwarder`] instead.
@@ -31,6 +32,7 @@ pub(crate) mod repository;
 pub(crate) mod role_manager;
 pub(crate) mod root_rotation;
 mod stopped_nodes;
+pub(crate) mod verification;
 
 use swarm_raft::Leadership;
 

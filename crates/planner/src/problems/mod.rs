@@ -28,6 +28,7 @@ mod services;
 mod space;
 mod survived;
 mod unprotected;
+mod verification;
 mod volume_users;
 mod volumes;
 mod weak_links;
@@ -53,6 +54,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(nodes::problems(view, observed, &statuses));
     all.extend(volumes::problems(view, observed, &statuses));
     all.extend(history::problems(view, observed, &statuses));
+    all.extend(verification::problems(view, observed));
     all.extend(busy_rounds::problems(view));
     all.extend(weak_links::problems(view, &statuses));
     all.extend(volume_users::second_writers(view, &statuses));

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::OperationFault;
+use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::object::deployment::{DeployAction, DeploymentState};
 use swarm_types::object::job::{JobStatus, RunOutcome};
 use swarm_types::object::volume_operation::OperationKind;
@@ -212,7 +212,12 @@ fn failed_copy(view: &Snapshot, rehearsal: &Rehearsal) -> Option<Next> {
     let fault = cleanup::volumes(view, &fork)
         .find_map(|volume| volume.activity.outcome(OperationKind::Restore)?.fault.as_ref())?;
     let why = fault.to_fault().without_output();
-    if rehearsal.trigger == Trigger::Release || *fault == OperationFault::Cancelled {
+    // A deployer may not read a backup that the volume's former stack has saved.
+    let is_unread = matches!(
+        fault,
+        OperationFault::Cancelled | OperationFault::Job(JobFault::ForeignSnapshot { .. })
+    );
+    if rehearsal.trigger == Trigger::Release || is_unread {
         return Some(Next::cannot(format!("the data could not be copied: {why}")));
     }
     let cause = format!("the backup could not be restored: {why}");

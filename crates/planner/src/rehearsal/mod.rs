@@ -9,6 +9,7 @@
 //! has before and after that release. [`drive`] follows the fork's deployments and checks to a verdict, and
 //! [`cleanup`] removes the fork. All of it is decided from the replicated record, so no step needs the client or
 //! the leader that began it. [`room`] keeps the fork from taking what production needs.
+//! [`verification`] schedules the rehearsals of backups, and chooses their data.
 
 mod cleanup;
 pub(crate) mod drive;
@@ -16,3 +17,4 @@ pub(crate) mod refusal;
 mod room;
 mod specs;
 pub(crate) mod start;
+pub(crate) mod verification;

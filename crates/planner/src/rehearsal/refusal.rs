@@ -3,6 +3,7 @@
 use swarm_types::Refusal;
 
 use super::room::Shortage;
+use super::verification::backups::NoBackups;
 use crate::admission::Rejection;
 
 /// Why a request for a rehearsal is refused. Nothing is recorded then.
@@ -12,6 +13,12 @@ pub enum RehearsalRefusal {
     #[error("stack {stack} is being rehearsed")]
     Busy {
         /// The stack of that rehearsal.
+        stack: String,
+    },
+    /// A backup may prune the repository that the rehearsal would read. Try again later.
+    #[error("the backups of stack {stack} are being written")]
+    BackupRuns {
+        /// The stack's name.
         stack: String,
     },
     /// The stack has no service.
@@ -54,6 +61,8 @@ pub(super) enum Obstacle {
     Refused(#[from] Refusal),
     #[error(transparent)]
     NoRoom(#[from] Shortage),
+    #[error(transparent)]
+    NoBackups(#[from] NoBackups),
     #[error("{why}")]
     Blocked { why: String },
 }

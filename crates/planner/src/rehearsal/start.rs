@@ -16,6 +16,7 @@ use super::drive::{Next, ROLLOUT_LIMIT, advance};
 use super::refusal::{Obstacle, RehearsalRefusal};
 use super::room;
 use super::specs::{Selection, copied};
+use super::verification::Verification;
 use crate::admission::{AdmissionContext, Submission, admit, as_proposed};
 use crate::deployment::{DeployPlan, DeploymentOrigin};
 use crate::fork::current;
@@ -32,6 +33,7 @@ pub struct RehearsalRequest {
     /// What to try.
     pub trigger: Trigger,
     /// The data that the fork starts on. Its field `fork` is ignored: a rehearsal never connects out.
+    /// Without states, a release gets the current data, and a backup the newest backups.
     pub data: ForkRequest,
     /// As [`Rehearsal::keeps_fork`].
     pub keeps_fork: bool,
@@ -72,13 +74,18 @@ pub fn check_rehearsal_turn(
 ///
 /// # Errors
 ///
-/// As [`check_rehearsal_turn`].
+/// As [`check_rehearsal_turn`], or [`RehearsalRefusal::BackupRuns`].
 pub fn start_rehearsal(
     cx: AdmissionContext<'_>,
     request: &RehearsalRequest,
     ids: &mut IdSource,
 ) -> Result<DeployPlan, RehearsalRefusal> {
     check_rehearsal_turn(cx.view, &request.stack, cx.now)?;
+    if request.trigger == Trigger::Backup
+        && Verification::of(cx.view, &request.stack).is_repository_busy()
+    {
+        return Err(RehearsalRefusal::BackupRuns { stack: request.stack.clone() });
+    }
     Ok(fork_plan(cx, request, ids).unwrap_or_else(|obstacle| {
         let change = rehearsal_without_fork(
             cx.view,
@@ -147,6 +154,9 @@ fn fork_plan(
     let stack = request.stack.as_str();
     check_name(cx.view, stack)?;
     let mut data = request.data.clone();
+    if request.trigger == Trigger::Backup && data.states.is_empty() {
+        data = Verification::of(cx.view, stack).newest_backups()?;
+    }
     data.fork = Fork { source: stack.to_owned(), allows_outbound: false };
     // A standby node may be down, lack room, or not suit the services.
     if let Some(on_standby) = room::on_standby_nodes(cx.view, &data)
@@ -170,10 +180,6 @@ fn fork_plan_with(
     let copied = copied(cx.view, stack, &data);
     empty_volumes.retain(|volume| !copied.contains(volume));
     let is_current = data.wants_current_data();
-    // Otherwise the record would vouch for a backup that nobody has read.
-    if is_current && request.trigger == Trigger::Backup {
-        return Err(Obstacle::Blocked { why: format!("stack {stack} has no backup") });
-    }
     let rehearsal = Rehearsal {
         phase: Phase::Starting,
         deadline: cx.now.after(ROLLOUT_LIMIT),
@@ -311,6 +317,7 @@ fn new_record(
         checks: Vec::new(),
         outcome: None,
         last_success: last.and_then(|last| last.last_success.clone()),
+        earlier_failure: last.and_then(Rehearsal::open_failure).cloned(),
     }
 }
 

@@ -29,6 +29,6 @@ words! {
         RootCertificate, Clock, ClusterBackup, BackupKey, VolumeUnavailable, Backup, Standby,
         Failover, NoBackup, StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused,
         DeploymentFailed, JobFailed, JobOverdue, Route, RouteFailing, Certificate, UnusedVolume,
-        SecondWriter, NotSaved, Conversion,
+        SecondWriter, NotSaved, Conversion, BackupVerification,
     }
 }

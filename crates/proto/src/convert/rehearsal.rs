@@ -25,6 +25,7 @@ mirror!(Rehearsal {
     checks: list,
     outcome: maybe,
     last_success: maybe,
+    earlier_failure: maybe,
 } as {
     deadline_ns = deadline: time,
     progress_deadline_ns = progress_deadline: span,

@@ -45,6 +45,7 @@ impl Txn {
             side.rehearsals.retain(|it| it.stack != stack || it.is_active() || it.keeps_fork);
             for rehearsal in side.rehearsals.iter_mut().filter(|it| it.stack == stack) {
                 rehearsal.last_success = None;
+                rehearsal.earlier_failure = None;
             }
         });
     }

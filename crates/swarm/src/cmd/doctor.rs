@@ -4,6 +4,7 @@
 //! hosts and the network paths between them. A worker checks only itself, and only an admin can start the
 //! checks. Fails if there are faults.
 
+mod backups;
 mod findings;
 mod images;
 mod own_address;
@@ -42,6 +43,13 @@ pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()
         }
     }
     let faults = found.iter().filter(|entry| entry.severity == Severity::Fault).count();
+    let is_on_worker = facts.nodes.iter().any(|checked| checked.node.is_none());
+    if is_text && !is_on_worker {
+        // A manager that cannot list them has shown the cause above.
+        for line in backups::lines(client).await.unwrap_or_default() {
+            out.note(line);
+        }
+    }
     if is_text {
         out.note(summary(facts.nodes.len(), faults, found.len() - faults));
     }

@@ -39,6 +39,23 @@ faults! {
                 "restore what you still need, move the folder volumes/{volume} out of the repository, and \
                  run `swarm volume backup {volume}` in the cluster that owns it"
             );
+        /// The stack's newest backups could not be restored, or it didn't start or pass its checks on them.
+        VerificationFailed "backup_verification_failed" { stack: String, age: Duration, why: String }
+            => format!("the backups of stack {stack} failed their verification {} ago: {why}", in_words(*age)),
+            format!(
+                "fix the cause, then run `swarm stack backup {stack}` and `swarm stack backup --verify {stack}`"
+            );
+        /// The last verification ended with "cannot rehearse", so nothing is known about the backups.
+        NotVerified "backup_not_verified" { stack: String, age: Duration, why: String }
+            => format!("cannot rehearse the backups of stack {stack} (tried {} ago): {why}", in_words(*age)),
+            format!("fix the cause, then run `swarm stack backup --verify {stack}`");
+        /// A scheduled verification is over 6 hours late.
+        VerificationOverdue "backup_verification_overdue" { stack: String, late: Duration }
+            => format!(
+                "the verification of the backups of stack {stack} is overdue: it was due {} ago",
+                in_words(*late)
+            ),
+            format!("run `swarm stack backup --verify {stack}`");
         /// The volume has a backup schedule, but the cluster has no repository.
         NoRepository "backup_without_repository" { volume: String }
             => format!("volume {volume} gets no backups yet, because the cluster has no backup repository"),

@@ -6,7 +6,7 @@ use swarm_types::object::deployment::DeploymentView;
 use swarm_types::route::RouteStatus;
 
 use super::layout::Page;
-use super::parts::{Tone, badge, card, counted, empty, more, time};
+use super::parts::{Tone, badge, card, counted, empty, fact, more, time};
 use super::{
     Scene, failures, forecast, outages, problems, routes, services, tasks, timeline, volumes,
 };
@@ -73,6 +73,9 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
         (timeline::card(scene, name, &volumes))
         (tasks::graphs(scene, None))
         @if !volumes.is_empty() { (card("volumes", "Volumes", volumes::table(scene, &volumes))) }
+        @if let Some(result) = volumes::verification(cluster, &volumes) {
+            dl.card.facts id="verification" { (fact("Backup verification", result)) }
+        }
     };
     frame(scene, name, body)
 }

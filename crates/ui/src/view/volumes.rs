@@ -118,6 +118,18 @@ fn next_backup(volume: &Volume, now: Timestamp) -> Markup {
         .map_or_else(|| html! { span.dim { "not scheduled" } }, time)
 }
 
+/// When the stack of these volumes last started on its backups; `None` if nobody has asked for that.
+pub(super) fn verification(cluster: &Cluster, volumes: &[&ClusterVolume]) -> Option<Markup> {
+    let mut rehearsals = cluster.rehearsals.iter();
+    let last = rehearsals.find(|last| volumes.iter().any(|listed| last.verifies(&listed.volume)));
+    if let Some(success) = last.and_then(|last| last.last_success.as_ref()) {
+        let verdict = success.verdict.to_string();
+        return Some(html! { (verdict) " " (time(success.ended_at)) ", " (success.details()) });
+    }
+    let is_scheduled = volumes.iter().any(|listed| listed.volume.policy().verify.is_some());
+    (is_scheduled || last.is_some()).then(|| html! { span.dim { "never passed" } })
+}
+
 pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
     let cluster = scene.cluster;
     let listed = cluster.volume(name)?;
@@ -134,6 +146,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (fact("History", history(listed)))
             (fact("Last backup", last_backup(volume)))
             (fact("Next backup", next_backup(volume, scene.now)))
+            (fact("Verification", verification(cluster, &[listed]).unwrap_or_default()))
             (fact("Schedule", label(BACKUP_SCHEDULE_LABEL)))
             (fact("Retention", label(BACKUP_KEEP_LABEL)))
             (fact("Pool", listed.pool(&cluster.nodes).map(pool_use).unwrap_or_default()))

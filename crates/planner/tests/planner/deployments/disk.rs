@@ -45,8 +45,9 @@ impl Disk {
         }
         for job in volume_jobs(&view, node) {
             let operation = job.volumes[0].operation().expect("it has one");
-            if operation.restore.is_some() {
-                let name = operation.copy.clone();
+            let parts = job.volumes.iter().filter_map(|volume| volume.operation());
+            for part in parts.filter(|part| part.restore.is_some()) {
+                let name = part.copy.clone();
                 self.copies
                     .insert(name.clone(), (ReportedVolume { name, ..Default::default() }, 0));
                 self.report(world, node);

@@ -1,5 +1,7 @@
 //! Rehearsals of the stack `s` on its fork `s-rehearsal`.
 
+mod verifications;
+
 use swarm_planner::{
     Dirty, JobReport, RehearsalRefusal, RehearsalRequest, Scope, check_rehearsal_turn,
     rehearse_release, remove_stack, report_job, start_rehearsal,
@@ -233,7 +235,7 @@ fn current_data_is_copied_with_an_announced_freeze_and_is_no_backup() {
     let mut rig = running(&first());
     let backup = RehearsalRequest { data: data.clone(), ..rig.rehearsal_request(Trigger::Backup) };
     rig.start_rehearsal(&backup);
-    assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "has no backup");
+    assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "no volume of stack s has a backup");
 
     let release = RehearsalRequest { data, ..rig.rehearsal_request(Trigger::Release) };
     let plan = rig.with_context(|cx, ids| start_rehearsal(cx, &release, ids)).unwrap();

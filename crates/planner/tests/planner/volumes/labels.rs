@@ -46,6 +46,26 @@ fn deploy_changes_only_the_labels_that_differ_from_the_previous_spec() {
 }
 
 #[test]
+fn verification_of_a_volume_without_a_stack_is_refused_by_name() {
+    let (mut rig, db) = Rig::with_database(&["pg"]);
+    let labels = [("swarm.backup.schedule", "@daily"), ("swarm.backup.verify", "@weekly")];
+    let view = rig.world.view();
+    let old = &view.service(&db).expect("it exists").spec;
+    let mut new = old.clone();
+    let options = mounts_of(&mut new)[0].volume.get_or_insert_default();
+    options.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    swarm_types::labels::derive(&mut new);
+    rig.label("pg", labels[0].0, labels[0].1).expect("it is valid");
+
+    let by_mount = review_volumes(&view, db, Some(old), &new).err().expect("it is refused");
+    let by_command = rig.label("pg", labels[1].0, labels[1].1).unwrap_err();
+
+    for refusal in [by_mount.to_string(), by_command] {
+        assert!(refusal.contains("volume pg belongs to none"), "{refusal}");
+    }
+}
+
+#[test]
 fn invalid_label_is_refused() {
     let (mut rig, _) = Rig::with_database(&["pg"]);
     rig.service("cache", 1, &["tmp:per-node"], |_| {});

@@ -123,7 +123,7 @@ fields! {
     Gap { after, until }
     Rehearsal {
         id, stack, trigger, version, phase, deadline, progress_deadline, keeps_fork, started_at, data_at,
-        empty_volumes, migrations, checks, outcome, last_success
+        empty_volumes, migrations, checks, outcome, last_success, earlier_failure
     }
     Outcome { verdict, cause, service, task, ended_at }
     Success { verdict, ended_at, took, data_at, empty_volumes }
