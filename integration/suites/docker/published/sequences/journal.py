@@ -26,7 +26,7 @@ class Event:
 
 
 def outlives_primary(services, name):
-    """Whether a sidecar stops after its primary, by docs/guides/containers.md#which-one-stops-first."""
+    """Whether a sidecar stops after its primary, by docs/reference/services.md#which-one-stops-first."""
     primary = services[name].primary()
 
     def needs(it):
