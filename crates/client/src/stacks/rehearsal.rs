@@ -39,6 +39,11 @@ pub enum RehearsalProgress<'a> {
     Running(&'a Rehearsal),
 }
 
+impl RehearsalProgress<'_> {
+    /// How long a rehearsal stays [`Self::Queued`] before its verdict is "cannot rehearse".
+    pub const MAX_QUEUED: Duration = TURN_TIMEOUT;
+}
+
 impl Client {
     /// Rehearses the release `stack` on a copy of that stack's current data, and deploys nothing in the stack
     /// itself. Calls `progress` after each poll. Returns at the verdict, so [`Rehearsal::outcome`] is set.

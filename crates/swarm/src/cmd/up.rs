@@ -1,4 +1,4 @@
-//! `swarm up [--build] [--file FILE] [--project-name NAME] [--profile NAME] [--dry-run | --detach | --timeout DURATION] [SERVICE...]`
+//! `swarm up [--build] [--rehearse] [--file FILE] [--project-name NAME] [--profile NAME] [--dry-run | --detach | --timeout DURATION] [SERVICE...]`
 //!
 //! Deploys the compose file of a folder, after it built its images if asked to. Waits until all services run or, for jobs, have completed.
 //! Then prints their addresses. Creates a swarm if the node belongs to none.
@@ -33,7 +33,7 @@ use self::compose_flags::Pull;
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
-use super::stack::{self, ForkArgs, Images, OnFailure, PlanArgs};
+use super::stack::{self, ForkArgs, Images, OnFailure, PlanArgs, RehearsalArgs};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Event, Printer};
 
@@ -50,6 +50,7 @@ const RESOLVE_IMAGE_HELP: &str = "Look up the digests of images as `swarm stack 
 #[command(mut_arg("resolve_image", |arg| arg.help(RESOLVE_IMAGE_HELP)))]
 #[command(after_help = "Examples:
   swarm up --build
+  swarm up --pull --rehearse
   swarm up --project-name staging --env-file staging.env
   swarm up --project-name rescue --data-from shop --at 14:05 db
   swarm up --dry-run web
@@ -89,6 +90,8 @@ pub(crate) struct Up {
     #[command(flatten)]
     selection: select::Selection,
     #[command(flatten)]
+    rehearsal: RehearsalArgs,
+    #[command(flatten)]
     fork: ForkArgs,
     /// What `fork` has chosen.
     #[arg(skip)]
@@ -122,6 +125,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     args.fork_request = args.fork.request(&name, &specs, client, out).await?;
     args.builds.is_new_fork = args.fork_request.is_some();
     if client.info().await?.state == LocalState::Inactive {
+        args.rehearsal.check_without_cluster(&name, args.plan, out)?;
         if args.plan.dry_run {
             return plan::dry_run_without_swarm(&stack, &builds, out);
         }
@@ -145,7 +149,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     if args.images.resolve_image.is_none() {
         images::request_tag_lookups(&mut stack, &builds, args.compose.pull);
     }
-    if args.plan.dry_run {
+    // A rehearsal needs the real images, also in a dry run.
+    if args.plan.dry_run && !args.rehearsal.rehearse {
         return plan::dry_run(stack, &builds, &options, &args, client, out).await;
     }
     let provenance = args.message.provenance(&environment.folder, out).await;
@@ -160,8 +165,22 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     }
     let stack = stack::prepare(stack, &args.images, client, out).await?;
     let stack = args.complete(StackSpec { provenance, ..stack })?;
-    let outcome =
-        stack::submit(&stack, &options, args.plan, args.wait.timeout, client, out).await?;
+    let timeout = args.wait.timeout;
+    let outcome = if args.rehearsal.rehearse {
+        let submitted = stack::rehearse_and_submit(
+            &stack,
+            &options,
+            args.rehearsal,
+            args.plan,
+            timeout,
+            client,
+            out,
+        );
+        let Some(outcome) = Box::pin(submitted).await? else { return Ok(()) };
+        outcome
+    } else {
+        stack::submit(&stack, &options, args.plan, timeout, client, out).await?
+    };
     stack::conclude(&stack, &outcome, args.wait, client, out).await?;
     if args.wait.detach {
         return Ok(());

@@ -126,7 +126,11 @@ pub(crate) async fn failed(
 /// Returns the last lines that a task wrote, below a heading. Returns an empty text if there are
 /// none.
 pub(crate) async fn last_output(task: TaskId, client: &Client) -> String {
-    let lines = client.last_output(task).await;
+    quoted_output(&client.last_output(task).await)
+}
+
+/// As [`last_output`], for lines that the caller already has.
+pub(crate) fn quoted_output(lines: &[String]) -> String {
     if lines.is_empty() {
         return String::new();
     }

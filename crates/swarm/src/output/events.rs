@@ -25,6 +25,8 @@ pub(crate) enum Event<'a> {
     RestorePlan(Value),
     /// The volumes have their restored copies.
     Restored(Value),
+    /// The fields of a rehearsal. They are printed only if they have changed.
+    Rehearsal(Value),
     /// The current state of the deployment. It is printed only if it has changed.
     Deployment(&'a DeploymentView),
     Serving {
@@ -44,6 +46,7 @@ pub(crate) enum Event<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Events {
     stack: Value,
+    rehearsal: Value,
     deployment: Value,
     serving_after: Option<Duration>,
     addresses: Vec<Value>,
@@ -64,6 +67,14 @@ impl Events {
                 stamped("restore-plan", plan, elapsed)
             }
             Event::Restored(fields) => stamped("restored", fields, elapsed),
+            Event::Rehearsal(fields) => {
+                if fields == self.rehearsal {
+                    return None;
+                }
+                self.stack = fields["Stack"].clone();
+                self.rehearsal = fields.clone();
+                stamped("rehearsal", fields, elapsed)
+            }
             Event::Deployment(deployment) => {
                 let fields = view::deployment::json(deployment);
                 if fields == self.deployment {
@@ -110,6 +121,7 @@ impl Events {
             "Error": message,
             "Refusal": refusal.map(RefusalCode::as_str),
             "Stack": self.stack,
+            "Verdict": self.rehearsal["Verdict"],
             "Revision": self.deployment["Revision"],
             "State": self.deployment["State"],
             "Failures": self.deployment["Failures"].as_array().cloned().unwrap_or_default(),

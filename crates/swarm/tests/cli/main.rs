@@ -42,6 +42,7 @@ mod harness;
 mod images;
 mod nodes;
 mod output;
+mod rehearsals;
 mod releases;
 mod stops;
 mod volumes;

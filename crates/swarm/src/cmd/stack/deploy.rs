@@ -1,4 +1,4 @@
-//! `swarm stack deploy -c FILE [-c FILE] [--prune] [--dry-run | --detach] [--yes] STACK`
+//! `swarm stack deploy -c FILE [-c FILE] [--prune] [--rehearse] [--dry-run | --detach] [--yes] STACK`
 //!
 //! Prints the plan, and a line for each object that it creates, changes or removes. Then follows the deployment.
 
@@ -19,6 +19,7 @@ use super::fork::ForkArgs;
 use super::input::{Files, Images, prepare};
 use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
+use super::rehearsal::{RehearsalArgs, rehearse_and_submit};
 use super::{files, start};
 use crate::cmd::service::wait::Wait;
 use crate::cmd::volume::conversion::{self, Cause};
@@ -38,6 +39,7 @@ const RETRY: Duration = Duration::from_millis(500);
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   swarm stack deploy -c compose.yaml --dry-run shop
+  swarm stack deploy -c compose.yaml --rehearse shop
   swarm stack deploy -c compose.yaml --with-registry-auth shop")]
 pub(crate) struct Deploy {
     #[command(flatten)]
@@ -54,6 +56,8 @@ pub(crate) struct Deploy {
     on_failure: OnFailure,
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    rehearsal: RehearsalArgs,
     #[command(flatten)]
     fork: ForkArgs,
 }
@@ -105,12 +109,19 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
     let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
     stack.data_from = args.fork.request(&stack.name, &specs, client, out).await?;
-    if args.plan.dry_run {
+    let timeout = args.wait.timeout;
+    let outcome = if args.rehearsal.rehearse {
+        let submitted =
+            rehearse_and_submit(&stack, &options, args.rehearsal, args.plan, timeout, client, out);
+        let Some(outcome) = Box::pin(submitted).await? else { return Ok(()) };
+        outcome
+    } else if args.plan.dry_run {
         return dry_run_result(
             preview(&stack, &options, &[], args.plan.values, client, out).await?,
         );
-    }
-    let outcome = submit(&stack, &options, args.plan, args.wait.timeout, client, out).await?;
+    } else {
+        submit(&stack, &options, args.plan, timeout, client, out).await?
+    };
     conclude(&stack, &outcome, args.wait, client, out).await
 }
 
@@ -141,13 +152,8 @@ pub(crate) async fn submit(
     for _ in 0..MAX_PLANS {
         let plan = Plan::of(stack, options, client).await?;
         let mode = plan.confirm(&stack.name, args, client, out).await?;
-        let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
-        if let Some(mut outcome) = write(stack, options, &plan, mode, timeout, client, out).await? {
-            outcome.warnings.retain(|it| !plan.outcome.warnings.contains(it));
-            print_changes(&outcome, out);
-            let had_internal_route =
-                plan.present.iter().any(|service| has_internal_route(&service.spec));
-            return Ok(Submitted { outcome, volumes, had_internal_route });
+        if let Some(submitted) = commit(stack, options, &plan, mode, timeout, client, out).await? {
+            return Ok(submitted);
         }
         out.warn(format_args!("This plan for stack {} is out of date.", stack.name));
     }
@@ -155,6 +161,39 @@ pub(crate) async fn submit(
         "nothing was deployed: the plan for stack {} keeps changing; try again",
         stack.name
     )
+}
+
+/// Writes the deploy of a confirmed plan, and prints the changes. `None` if the plan is out of date.
+pub(super) async fn commit(
+    stack: &StackSpec,
+    options: &DeployOptions,
+    plan: &Plan,
+    mode: WriteMode,
+    timeout: Timeout,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Option<Submitted>> {
+    let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
+    let Some(mut outcome) = write(stack, options, plan, mode, timeout, client, out).await? else {
+        return Ok(None);
+    };
+    outcome.warnings.retain(|it| !plan.outcome.warnings.contains(it));
+    print_changes(&outcome, out);
+    let had_internal_route = plan.present.iter().any(|service| has_internal_route(&service.spec));
+    Ok(Some(Submitted { outcome, volumes, had_internal_route }))
+}
+
+/// Waits until no earlier migration blocks the plan, and writes nothing.
+pub(super) async fn await_migration(
+    stack: &StackSpec,
+    options: &DeployOptions,
+    plan: &Plan,
+    timeout: Timeout,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    write(stack, options, plan, WriteMode::DryRun, timeout, client, out).await?;
+    Ok(())
 }
 
 /// Returns `None` if the stack no longer has the version of `mode`, or if the `confirmed` plan has missed

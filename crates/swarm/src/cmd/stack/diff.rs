@@ -36,8 +36,21 @@ pub(crate) async fn preview(
     out: &mut Printer,
 ) -> anyhow::Result<bool> {
     let plan = Plan::of(stack, options, client).await?;
-    out.event(plan.event(&stack.name, builds, values));
-    let Plan { outcome, present } = &plan;
+    print_preview(&stack.name, &plan, builds, values, client, out).await?;
+    Ok(plan.is_change())
+}
+
+/// Prints a plan with the reasons for its changes.
+pub(super) async fn print_preview(
+    stack: &str,
+    plan: &Plan,
+    builds: &[&str],
+    values: ShowValues,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    out.event(plan.event(stack, builds, values));
+    let Plan { outcome, present, .. } = plan;
     out.warn_once(&outcome.warnings);
     let filter =
         TaskFilter { services: present.iter().map(|it| it.id).collect(), ..TaskFilter::default() };
@@ -87,9 +100,9 @@ pub(crate) async fn preview(
     }
     outcome.blocked_by.iter().for_each(|it| out.warn(format_args!("The deploy would wait: {it}")));
     out.line("")?;
-    let summary = plan.summary(&stack.name, builds, values, client).await?;
+    let summary = plan.summary(stack, builds, values, client).await?;
     summary.iter().try_for_each(|line| out.line(line))?;
-    Ok(plan.is_change())
+    Ok(())
 }
 
 /// The effects of a deploy on a service.

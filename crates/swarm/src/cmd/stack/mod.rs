@@ -16,6 +16,7 @@ mod plan;
 mod plan_json;
 pub(crate) mod provenance;
 mod ps;
+mod rehearsal;
 mod restore;
 mod rm;
 mod rollback;
@@ -36,6 +37,7 @@ pub(super) use diff::{dry_run_result, preview};
 pub(super) use fork::{ForkArgs, note_volumes};
 pub(super) use input::{Images, prepare};
 pub(super) use plan::{PlanArgs, first_plan, summary};
+pub(super) use rehearsal::{RehearsalArgs, rehearse_and_submit};
 pub(super) use rm::remove;
 #[cfg(feature = "daemon")]
 pub(super) use {deploy::dry_run, input::load};

@@ -9,6 +9,7 @@ use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObjec
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use super::clients::has_clients;
+use super::rehearsal::Announcement;
 use crate::flags::show_values::ShowValues;
 use crate::output::{Event, Printer};
 use crate::prompt;
@@ -47,6 +48,8 @@ pub(super) struct Plan {
     pub(super) outcome: DeployOutcome,
     /// The present services of the stack.
     pub(super) present: Vec<Service>,
+    /// `Some` if a rehearsal precedes the deploy.
+    pub(super) rehearsal: Option<Announcement>,
 }
 
 impl Plan {
@@ -61,7 +64,8 @@ impl Plan {
             outcome.warnings.extend(super::volumes::restorable(stack, client).await);
         }
         let rows = client.stack_services(&stack.name).await?;
-        Ok(Self { outcome, present: rows.into_iter().map(|row| row.service).collect() })
+        let present = rows.into_iter().map(|row| row.service).collect();
+        Ok(Self { outcome, present, rehearsal: None })
     }
 
     pub(super) fn is_change(&self) -> bool {
@@ -201,6 +205,7 @@ impl Plan {
             effects
                 .push(("records", vec![format!("revision {revision}, which changes no service")]));
         }
+        effects.extend(self.rehearsal.iter().flat_map(Announcement::effects));
         effects
     }
 
@@ -248,7 +253,11 @@ pub(crate) fn first_plan(stack: &str, services: &[&str], builds: &[&str]) -> Eve
     let objects =
         services.iter().map(|name| PlannedObject::new("service", name, DeployAction::Create));
     let outcome = DeployOutcome { objects: objects.collect(), ..DeployOutcome::default() };
-    Plan { outcome, present: Vec::new() }.event(stack, builds, ShowValues::default())
+    Plan { outcome, present: Vec::new(), rehearsal: None }.event(
+        stack,
+        builds,
+        ShowValues::default(),
+    )
 }
 
 fn restart(object: &PlannedObject) -> Option<String> {
@@ -307,12 +316,28 @@ mod tests {
             }],
             ..DeployOutcome::default()
         };
-        let plan = Plan { outcome, present: Vec::new() };
+        let plan = Plan { outcome, present: Vec::new(), rehearsal: None };
 
         let lines = summary("s", "c", plan.effects(ShowValues::default()));
 
         let expected = ["  takes          volume pg2 from stack old"];
         assert_eq!(lines[1..], expected);
+    }
+
+    #[test]
+    fn rehearsal_is_announced_with_its_freeze() {
+        let lines = |frozen_data| {
+            let rehearsal = Some(Announcement { fork: "s-rehearsal".to_owned(), frozen_data });
+            let plan = Plan { outcome: DeployOutcome::default(), present: Vec::new(), rehearsal };
+            summary("s", "c", plan.effects(ShowValues::default()))
+        };
+
+        let expected = [
+            "  rehearses      first, on the fork s-rehearsal",
+            "  freezes        the tasks that use s_pg, while that is copied",
+        ];
+        assert_eq!(lines(vec!["s_pg".to_owned()])[1..], expected);
+        assert_eq!(lines(Vec::new())[1..], expected[..1]);
     }
 
     #[test]
@@ -344,7 +369,7 @@ mod tests {
             planned_revision: 0,
             stack_version: 0,
         };
-        let plan = Plan { outcome, present: vec![db] };
+        let plan = Plan { outcome, present: vec![db], rehearsal: None };
 
         let lines = |show_values| summary("s", "c", plan.effects(ShowValues { show_values }));
 

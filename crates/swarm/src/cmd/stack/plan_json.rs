@@ -23,6 +23,9 @@ impl Plan {
                 "Starts": it.starts,
             })
         };
+        let rehearsal = self.rehearsal.as_ref().map(
+            |rehearsal| json!({ "Fork": rehearsal.fork, "FrozenData": rehearsal.frozen_data }),
+        );
         Event::Plan(json!({
             "Stack": stack,
             "Changed": self.is_change(),
@@ -30,6 +33,7 @@ impl Plan {
             "Objects": Vec::from_iter(self.outcome.objects.iter().map(object)),
             "Data": Vec::from_iter(self.outcome.data_effects.iter().map(data)),
             "BlockedBy": self.outcome.blocked_by,
+            "Rehearsal": rehearsal,
         }))
     }
 }
