@@ -6,7 +6,6 @@ mod release;
 mod report;
 
 use swarm_client::{Client, RehearsalOptions, RehearsalProgress};
-use swarm_types::fork::ForkRequest;
 use swarm_types::rehearsal::Verdict;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
@@ -24,8 +23,8 @@ const ABANDONED: &str = "the managers finish or abandon it without this command"
 pub(crate) enum Subject<'a> {
     /// The request that production would get.
     Release { stack: &'a StackSpec, options: &'a DeployOptions, keeps_fork: bool },
-    /// The backups that `data` names.
-    Backup { stack: &'a str, data: &'a ForkRequest, options: RehearsalOptions },
+    /// The stack's newest backups.
+    Backup { stack: &'a str, options: RehearsalOptions },
 }
 
 /// A rehearsal has ended with the verdict "failed" or "cannot rehearse".
@@ -62,8 +61,8 @@ pub(crate) async fn follow(
             Subject::Release { stack, options, keeps_fork } => {
                 client.rehearse_release(stack, options, keeps_fork, show).await
             }
-            Subject::Backup { stack, data, options } => {
-                client.rehearse_backup(stack, data, options, show).await
+            Subject::Backup { stack, options } => {
+                client.rehearse_backup(stack, options, show).await
             }
         }
     };
@@ -95,8 +94,7 @@ fn show_progress(progress: RehearsalProgress<'_>, out: &mut Printer) {
     match progress {
         RehearsalProgress::Queued(why) => {
             let limit = format_duration(RehearsalProgress::MAX_QUEUED);
-            let line =
-                format!("  waiting up to {limit}, because rehearsals run one at a time: {why}");
+            let line = format!("  waiting up to {limit} for its turn: {why}");
             out.progress(vec![line]);
         }
         RehearsalProgress::Warning(text) => out.warn(text),

@@ -182,6 +182,7 @@ mod tests {
             checks: Vec::new(),
             outcome: Some(outcome),
             last_success: None,
+            earlier_failure: None,
         }
     }
 
