@@ -12,25 +12,48 @@ use swarm_types::problem::{ProblemKind, Subject};
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Object, Role};
 
-use crate::ownership::deploys;
+use crate::ownership::{deploys, fork_source_of_stack};
 use crate::{Action, Context, Denied, visible};
 
 type Checked = Result<(), Denied>;
 
-fn stack(annotations: Option<&v1::Annotations>) -> String {
-    annotations.and_then(|it| it.fields.as_ref()).map(|it| it.stack.clone()).unwrap_or_default()
+/// The stacks that decide who sees an object.
+#[derive(Clone, Default)]
+struct Owner {
+    stack: String,
+    /// As recorded with the object; empty without a record.
+    fork_source: String,
 }
 
-/// Refuses an object of a stack that the caller may not read. Only a deployer of the stack gets all of it.
+impl Owner {
+    fn of(annotations: Option<&v1::Annotations>) -> Self {
+        let Some(fields) = annotations.and_then(|it| it.fields.as_ref()) else {
+            return Self::default();
+        };
+        let fork_source = fields.fork.as_ref().map(|it| it.source.clone()).unwrap_or_default();
+        Self { stack: fields.stack.clone(), fork_source }
+    }
+
+    fn of_task(cx: &Context<'_>, id: &[u8]) -> Self {
+        Self { stack: cx.stack_of_task(id), fork_source: cx.fork_source_of_task(id) }
+    }
+
+    /// Refuses an object of a stack that the caller may not read. Only a deployer of the stack gets all of it.
+    fn show<T: Name + Default>(&self, cx: &Context<'_>, object: &mut T) -> Checked {
+        cx.authorize(Action::Read(&self.stack))?;
+        if sees_values(cx, &self.stack, &self.fork_source) { Ok(()) } else { foreign(cx, object) }
+    }
+}
+
+/// [`Owner::show`] for an object that describes the stack as it is now, and has no record of a fork.
 pub(crate) fn show<T: Name + Default>(cx: &Context<'_>, stack: &str, object: &mut T) -> Checked {
-    cx.authorize(Action::Read(stack))?;
-    if sees_values(cx, stack) { Ok(()) } else { foreign(cx, object) }
+    let fork_source = cx.state.map_or("", |state| fork_source_of_stack(state, stack));
+    Owner { stack: stack.to_owned(), fork_source: fork_source.to_owned() }.show(cx, object)
 }
 
-/// The specs and configs of a fork have its source's passwords.
-fn sees_values(cx: &Context<'_>, stack: &str) -> bool {
-    let fork = || cx.state.and_then(|state| state.fork_of(stack));
-    deploys(cx.caller, stack) && fork().is_none_or(|it| deploys(cx.caller, &it.source))
+/// The specs, configs and output of a fork have its source's passwords.
+fn sees_values(cx: &Context<'_>, stack: &str, fork_source: &str) -> bool {
+    deploys(cx.caller, stack) && (fork_source.is_empty() || deploys(cx.caller, fork_source))
 }
 
 /// Leaves a deployer what a viewer sees of an object. For a viewer, `Call::pass_answer` reduces the whole
@@ -58,37 +81,35 @@ pub(crate) fn one<T>(
 }
 
 pub(crate) fn service(cx: &Context<'_>, it: &mut v1::Service) -> Checked {
-    let stack = stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()));
-    show(cx, &stack, it)
+    Owner::of(it.spec.as_ref().and_then(|it| it.annotations.as_ref())).show(cx, it)
 }
 
-fn stack_of_listed(it: &v1::ListedService) -> String {
+fn owner_of_listed(it: &v1::ListedService) -> Owner {
     let spec = it.service.as_ref().and_then(|it| it.spec.as_ref());
-    stack(spec.and_then(|it| it.annotations.as_ref()))
+    Owner::of(spec.and_then(|it| it.annotations.as_ref()))
 }
 
 pub(crate) fn listed_service(cx: &Context<'_>, it: &mut v1::ListedService) -> Checked {
-    show(cx, &stack_of_listed(it), it)
+    owner_of_listed(it).show(cx, it)
 }
 
 pub(crate) fn service_with_progress(cx: &Context<'_>, it: &mut v1::GetServiceResponse) -> Checked {
-    let stack = it.service.as_ref().map(stack_of_listed).unwrap_or_default();
-    show(cx, &stack, it)
+    it.service.as_ref().map(owner_of_listed).unwrap_or_default().show(cx, it)
 }
 
-fn stack_of_template(template: &v1::Template) -> String {
+fn owner_of_template(template: &v1::Template) -> Owner {
     if template.service.is_none() {
-        return String::new();
+        return Owner::default();
     }
-    stack(template.service_annotations.as_ref())
+    Owner::of(template.service_annotations.as_ref())
 }
 
 pub(crate) fn task(cx: &Context<'_>, it: &mut v1::Task) -> Checked {
-    let stack = match &it.template {
-        Some(v1::task::Template::Own(template)) => stack_of_template(template),
-        _ => String::new(),
+    let owner = match &it.template {
+        Some(v1::task::Template::Own(template)) => owner_of_template(template),
+        _ => Owner::default(),
     };
-    show(cx, &stack, it)
+    owner.show(cx, it)
 }
 
 pub(crate) fn tasks(cx: &Context<'_>, answer: &mut v1::ListTasksResponse) {
@@ -96,9 +117,9 @@ pub(crate) fn tasks(cx: &Context<'_>, answer: &mut v1::ListTasksResponse) {
     let mut visible = 0;
     let mut positions = Vec::new();
     answer.templates.retain_mut(|template| {
-        let stack = stack_of_template(template);
-        let is_visible = show(cx, &stack, template).is_ok();
-        positions.push(is_visible.then_some((visible, stack)));
+        let owner = owner_of_template(template);
+        let is_visible = owner.show(cx, template).is_ok();
+        positions.push(is_visible.then_some((visible, owner)));
         visible += u32::from(is_visible);
         is_visible
     });
@@ -106,30 +127,28 @@ pub(crate) fn tasks(cx: &Context<'_>, answer: &mut v1::ListTasksResponse) {
         let Some(v1::task::Template::Shared(old)) = it.template else {
             return task(cx, it).is_ok();
         };
-        let Some(Some((new, stack))) = positions.get(old as usize) else { return false };
+        let Some(Some((new, owner))) = positions.get(old as usize) else { return false };
         it.template = Some(v1::task::Template::Shared(*new));
-        show(cx, stack, it).is_ok()
+        owner.show(cx, it).is_ok()
     });
 }
 
 pub(crate) fn local_tasks(cx: &Context<'_>, answer: &mut v1::ListLocalTasksResponse) {
     list(cx, &mut answer.tasks, task);
-    answer.health.retain_mut(|it| show(cx, &cx.stack_of_task(&it.task), it).is_ok());
+    answer.health.retain_mut(|it| Owner::of_task(cx, &it.task).show(cx, it).is_ok());
 }
 
 pub(crate) fn stored_logs(cx: &Context<'_>, answer: &mut v1::ListLogsResponse) {
-    answer.logs.retain(|log| cx.reads(&log.stack));
-    answer.gaps.retain(|gap| cx.reads(&gap.stack));
+    answer.logs.retain(|log| cx.read_data(&log.stack, &log.fork_source).is_ok());
+    answer.gaps.retain(|gap| cx.read_data(&gap.stack, &gap.fork_source).is_ok());
 }
 
 pub(crate) fn secret(cx: &Context<'_>, it: &mut v1::Secret) -> Checked {
-    let stack = stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()));
-    show(cx, &stack, it)
+    Owner::of(it.spec.as_ref().and_then(|it| it.annotations.as_ref())).show(cx, it)
 }
 
 pub(crate) fn config(cx: &Context<'_>, it: &mut v1::Config) -> Checked {
-    let stack = stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()));
-    show(cx, &stack, it)
+    Owner::of(it.spec.as_ref().and_then(|it| it.annotations.as_ref())).show(cx, it)
 }
 
 /// The caller sees the networks of its stacks, the ingress and proxy networks, granted networks, and networks
@@ -145,16 +164,17 @@ pub(crate) fn network(cx: &Context<'_>, it: &mut v1::Network) -> Checked {
         let own = services.filter(|it| cx.reads(it.spec.annotations.stack()));
         own.flat_map(|it| &it.spec.task.networks).any(|it| Some(it.target) == target)
     };
-    let stack = stack(annotations);
-    if !cx.reads(&stack) && (is_granted || is_implicit || is_joined()) {
+    let owner = Owner::of(annotations);
+    if !cx.reads(&owner.stack) && (is_granted || is_implicit || is_joined()) {
         return foreign(cx, it);
     }
-    show(cx, &stack, it)
+    owner.show(cx, it)
 }
 
 pub(crate) fn volume(cx: &Context<'_>, it: &mut v1::ListedVolume) -> Checked {
     let stack = it.volume.as_ref().map(|it| it.stack.clone()).unwrap_or_default();
-    show(cx, &stack, it)
+    let annotations = it.volume.as_ref().and_then(|it| it.annotations.as_ref());
+    Owner { stack, ..Owner::of(annotations) }.show(cx, it)
 }
 
 pub(crate) fn route(cx: &Context<'_>, it: &mut v1::RouteStatus) -> Checked {
@@ -162,7 +182,7 @@ pub(crate) fn route(cx: &Context<'_>, it: &mut v1::RouteStatus) -> Checked {
 }
 
 pub(crate) fn snapshot(cx: &Context<'_>, it: &mut v1::VolumeSnapshot) -> Checked {
-    cx.authorize(Action::Read(&it.stack))
+    cx.read_data(&it.stack, &it.fork_source)
 }
 
 /// The recorded stack decides, because another stack may have taken the volume's name since.
@@ -183,7 +203,7 @@ pub(crate) fn local_volume(cx: &Context<'_>, it: &mut v1::LocalVolume) -> Checke
 }
 
 pub(crate) fn deployment(cx: &Context<'_>, it: &mut v1::DeploymentView) -> Checked {
-    show(cx, &it.stack.clone(), it)
+    Owner { stack: it.stack.clone(), fork_source: it.fork_source.clone() }.show(cx, it)
 }
 
 /// Every caller sees the problems of nodes and of the cluster, without the advice, which names volumes of
@@ -232,6 +252,11 @@ pub(crate) fn events(cx: &Context<'_>, answer: &mut v1::WatchResponse) -> bool {
     let was_empty = answer.events.is_empty();
     answer.events.retain_mut(|event| match event.kind() {
         Kind::Node => foreign(cx, event).is_ok(),
+        // The fault of a task has its output, and the task may outlive its fork.
+        Kind::Task if cx.template(&event.id).is_some() => {
+            let owner = Owner { stack: event.stack.clone(), ..Owner::of_task(cx, &event.id) };
+            owner.show(cx, event).is_ok()
+        }
         Kind::Service | Kind::Task | Kind::Network | Kind::Secret | Kind::Config => {
             show(cx, &event.stack.clone(), event).is_ok()
         }
@@ -267,7 +292,9 @@ pub(crate) fn history_entry(cx: &Context<'_>, entry: &mut v1::HistoryEntry) -> C
             | Object::Secret(_)
             | Object::Network(_)
             | Object::Volume(_)
-            | Object::Node(_) => is_deployed &= sees_values(cx, object.stack()),
+            | Object::Node(_) => {
+                is_deployed &= sees_values(cx, object.stack(), object.fork_source())
+            }
             _ => return Err(Denied::unreadable("only admins see this kind of object")),
         }
     }

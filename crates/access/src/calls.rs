@@ -118,6 +118,13 @@ impl Context<'_> {
         self.authorize(Action::Read(stack)).is_ok()
     }
 
+    /// Refuses data of `stack` unless the caller reads it, and also the fork source that is recorded with the
+    /// data. That is empty for an ordinary stack.
+    pub(crate) fn read_data(&self, stack: &str, fork_source: &str) -> Result<(), Denied> {
+        self.authorize(Action::Read(stack))?;
+        if fork_source.is_empty() { Ok(()) } else { self.authorize(Action::Read(fork_source)) }
+    }
+
     /// Only a manager knows which data is a deployer's.
     pub(crate) fn state(&self) -> Result<&Snapshot, Denied> {
         let advice = Grant::Advice("use the socket of a manager");
@@ -134,6 +141,12 @@ impl Context<'_> {
     pub(crate) fn stack_of_task(&self, task: &[u8]) -> String {
         let template = self.template(task).filter(|it| it.service.is_some());
         template.map(|it| it.service_annotations.stack().to_owned()).unwrap_or_default()
+    }
+
+    /// Empty outside of a fork, and for an unknown id.
+    pub(crate) fn fork_source_of_task(&self, task: &[u8]) -> String {
+        let template = self.template(task);
+        template.map(|it| it.service_annotations.fork_source().to_owned()).unwrap_or_default()
     }
 
     /// Empty for a volume that managers do not track.

@@ -104,7 +104,8 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
         Action::Define(payload) => {
             let kind = payload.id().kind();
             let name = &payload.annotations().name;
-            ownership::check_owner(caller, kind, name, payload.stack())
+            ownership::check_owner(caller, kind, name, payload.stack())?;
+            ownership::check_source(caller, payload.fork_source())
         }
         Action::ChangePayload(payload, state) => {
             Ownership::new(caller, state).check_payload(payload)

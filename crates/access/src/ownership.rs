@@ -3,13 +3,12 @@
 //! An object is a deployer's if it belongs to one of its stacks, and is not reserved. Data is reserved
 //! if a service with host access uses it, because new content would run with this access. A volume is
 //! also reserved if any other service mounts it that the deployer may not change. Specs that a rollback
-//! can restore count too. A sidecar and its primary are only a deployer's together. A fork is only a
-//! deployer's together with its source.
+//! can restore count too. A sidecar and its primary are only a deployer's together. An object that
+//! records the source of a fork is only a deployer's together with that source, also after the fork is gone.
 
 use std::collections::BTreeSet;
 
 use swarm_state::{Referrer, Snapshot};
-use swarm_types::fork::Fork;
 use swarm_types::host_access::service_host_access;
 use swarm_types::names::{has_better_claim, has_stack_prefix};
 use swarm_types::spec::Annotations;
@@ -17,7 +16,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_names::{
     PLACEHOLDER, SLOT, derived_prefix, folder_copy_prefix, original, overlap,
 };
-use swarm_types::{Object, ObjectId, Principal, Role, VolumeId};
+use swarm_types::{Object, ObjectId, Principal, Role, Volume, VolumeId};
 
 use crate::denied::{ADMIN, Grant};
 use crate::{Caller, Denied};
@@ -65,10 +64,30 @@ pub(crate) fn check_owner(
     Err(caller.deny(format!("change or use {object} outside of its stacks"), Grant::Advice(advice)))
 }
 
-/// The stack of a volume, or of the volume whose copy has this name. Empty if managers track neither.
-pub(crate) fn stack_of_volume<'s>(state: &'s Snapshot, name: &str) -> &'s str {
+/// Refuses an object of a fork unless the caller is a deployer of its source, whose data and passwords it has.
+/// `fork_source` is empty for other objects.
+pub(crate) fn check_source(caller: &Caller, fork_source: &str) -> Result<(), Denied> {
+    if fork_source.is_empty() { Ok(()) } else { check_stack(caller, "a fork", fork_source) }
+}
+
+/// The fork source for what has no record of its own, such as a problem: that of the stack's objects, or once
+/// they are gone, that of its last deployment. Empty for an ordinary stack.
+pub(crate) fn fork_source_of_stack<'s>(state: &'s Snapshot, stack: &str) -> &'s str {
+    match state.fork_of(stack) {
+        Some(fork) => &fork.source,
+        None => state.deployments_of(stack).last().map_or("", |it| it.fork_source()),
+    }
+}
+
+/// The volume with this name, or the one whose copy has it.
+pub(crate) fn tracked_volume<'s>(state: &'s Snapshot, name: &str) -> Option<&'s Volume> {
     let volume = state.volume_by_name(name).or_else(|| state.volume_by_name(original(name)?));
-    volume.map_or("", |it| &it.stack)
+    volume.map(AsRef::as_ref)
+}
+
+/// The stack of [`tracked_volume`]. Empty if managers track none.
+pub(crate) fn stack_of_volume<'s>(state: &'s Snapshot, name: &str) -> &'s str {
+    tracked_volume(state, name).map_or("", |it| &it.stack)
 }
 
 /// Copies outlive their volume, and another stack may then take its name. The mark of an upload names no
@@ -137,7 +156,7 @@ impl<'a> Ownership<'a> {
         old: Option<&ServiceSpec>,
         new: &ServiceSpec,
     ) -> Result<(), Denied> {
-        self.check_source(new.annotations.fields.fork.as_ref())?;
+        check_source(self.caller, new.annotations.fork_source())?;
         self.check_namespaces(new)?;
         for source in new.task.volume_sources() {
             let is_new = old.is_none_or(|old| old.task.volume_sources().all(|it| it != source));
@@ -161,11 +180,6 @@ impl<'a> Ownership<'a> {
         let configs =
             configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));
         by_id.chain(secrets).chain(configs).try_for_each(|payload| self.check_payload(&payload))
-    }
-
-    /// A fork has the data and passwords of its source.
-    pub(crate) fn check_source(&self, fork: Option<&Fork>) -> Result<(), Denied> {
-        fork.map_or(Ok(()), |it| check_stack(self.caller, "a fork", &it.source))
     }
 
     /// Refuses a spec unless the deployer also owns its primary and its sidecars. Services that share
@@ -193,7 +207,7 @@ impl<'a> Ownership<'a> {
         let annotations = payload.annotations();
         let object = format!("{} {}", id.kind(), annotations.name);
         check_owner(self.caller, id.kind(), &annotations.name, payload.stack())?;
-        self.check_source(annotations.fields.fork.as_ref())?;
+        check_source(self.caller, annotations.fork_source())?;
         if let Some(user) =
             self.with_host_access.iter().find(|it| names_payload(it, id, annotations))
         {
@@ -234,6 +248,7 @@ impl<'a> Ownership<'a> {
         for volume in self.state.volumes_with_prefix(prefix).filter(|it| overlap(source, it.name()))
         {
             check_owner(self.caller, "volume", volume.name(), &volume.stack)?;
+            check_source(self.caller, volume.annotations.fork_source())?;
             // Only admins can read the original, because its service has host access.
             if volume.annotations.fields.fork.is_some()
                 && volume.name().starts_with(&folder_copy_prefix(&volume.stack))
@@ -271,7 +286,9 @@ impl<'a> Ownership<'a> {
     pub(crate) fn check_volume_data(&self, name: &str) -> Result<(), Denied> {
         let stack = stack_of_volume(self.state, name);
         check_owner(self.caller, "volume", name, stack)?;
-        self.check_source(self.state.fork_of(stack))?;
+        if let Some(volume) = tracked_volume(self.state, name) {
+            check_source(self.caller, volume.annotations.fork_source())?;
+        }
         if is_copy_of_former_volume(self.state, name) {
             let action = format!("use volume {name}, which is a copy of a removed volume");
             return Err(self.caller.deny(action, ADMIN));

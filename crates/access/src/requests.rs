@@ -13,6 +13,7 @@ use swarm_types::text::grammar;
 use swarm_types::{NodeId, Object, Stacks};
 
 use crate::denied::{ADMIN, Grant};
+use crate::ownership::fork_source_of_stack;
 use crate::{Action, Context, Denied};
 
 type Checked = Result<(), Denied>;
@@ -31,19 +32,11 @@ pub(crate) fn read_task(cx: &Context<'_>, id: &[u8]) -> Checked {
 /// A session of `swarm debug` or `swarm run --like` may print secrets, so its output needs the right to `exec`.
 /// A request for several tasks loses only those sessions.
 pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
-    // The node compares the stack of an address with the stack that is stored with the log.
-    request.addresses.iter().try_for_each(|it| cx.authorize(Action::Read(&it.stack)))?;
+    // The node compares an address with the record that is stored with the log.
+    request.addresses.iter().try_for_each(|it| cx.read_data(&it.stack, &it.fork_source))?;
     let addressed = BTreeSet::from_iter(request.addresses.iter().map(|it| &it.task));
-    request
-        .tasks
-        .iter()
-        .filter(|id| !addressed.contains(id))
-        .try_for_each(|id| read_task(cx, id))?;
-    // The output of a fork may show its source's data. Only the task tells, because it can outlive its
-    // stack's record. Nodes store no stack with a fork's log, so they refuse every address for it.
-    for task in request.tasks.iter().filter_map(|id| cx.template(id)) {
-        let fork = task.service_annotations.fields.fork.as_ref();
-        fork.map_or(Ok(()), |it| cx.authorize(Action::Read(&it.source)))?;
+    for id in request.tasks.iter().filter(|id| !addressed.contains(id)) {
+        cx.read_data(&cx.stack_of_task(id), &cx.fork_source_of_task(id))?;
     }
     let is_session = |it: &ContainerSpec| it.attached || it.target_task.is_some();
     let check = |id: &Vec<u8>| match cx.template(id) {
@@ -234,6 +227,11 @@ pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Chec
     cx.authorize(Action::Change(&stack.name))?;
     if !stack.images_from.is_empty() {
         cx.authorize(Action::Change(&stack.images_from))?;
+        // A fork runs the images of its source.
+        match fork_source_of_stack(state, &stack.images_from) {
+            "" => {}
+            source => cx.authorize(Action::Change(source))?,
+        }
     }
     let requested = stack.data_from.as_ref().and_then(|it| it.fork.as_ref()).map(|it| &it.source);
     for source in requested.into_iter().chain(state.fork_of(&stack.name).map(|it| &it.source)) {

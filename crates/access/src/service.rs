@@ -17,7 +17,7 @@ use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_VERIFY_LABEL, Volum
 use swarm_types::{Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
-use crate::ownership::{Ownership, check_owner, check_stack, deploys};
+use crate::ownership::{Ownership, check_owner, check_source, check_stack, deploys};
 use crate::{Denied, registry};
 
 /// Checks the spec that a service gets. `old` is its present one, and `after` the state with the
@@ -34,7 +34,7 @@ pub(crate) fn check_write(
     check_owner(own.caller, "service", name, old.unwrap_or(new).annotations.stack())?;
     match old {
         Some(old) if is_scaled_or_restarted(old, new) => {
-            return own.check_source(old.annotations.fields.fork.as_ref());
+            return check_source(own.caller, old.annotations.fork_source());
         }
         Some(old) if old.annotations.stack() != stack => {
             return Err(own.caller.deny(format!("move {object} to another stack"), ADMIN));
@@ -248,6 +248,7 @@ fn check_networks(
     for joined in reached_networks(state, spec).into_iter().filter(|it| !known.contains(it)) {
         let NetworkTarget::Network(id) = joined.target else { continue };
         let Some(network) = state.network(&id).map(|it| &it.spec.annotations) else { continue };
+        check_source(own.caller, network.fork_source())?;
         let name = &network.name;
         // A task there can answer for any host of the link, so owning the stack is not enough.
         let is_macvlan = state.network(&id).is_some_and(|it| it.spec.is_macvlan());

@@ -17,7 +17,7 @@ use swarm_types::volume_policy::BACKUP_KEEP_LABEL;
 use swarm_types::{Deployment, Object, Service, Volume};
 
 use crate::denied::{ADMIN, Grant};
-use crate::ownership::{Ownership, check_owner, deploys, is_needed_with_host_access};
+use crate::ownership::{Ownership, check_owner, check_source, deploys, is_needed_with_host_access};
 use crate::{Denied, service};
 
 pub(crate) fn check(own: &Ownership<'_>, after: &Snapshot, events: &[Event]) -> Result<(), Denied> {
@@ -45,6 +45,10 @@ fn check_object(
             .deny(format!("create {object} without a stack"), Grant::Advice(advice)));
     }
     check_owner(own.caller, first.id().kind(), &first.name(), first.stack())?;
+    // A later stack of the same name displaces the deployments of a fork. New ones are checked by their specs.
+    if !matches!(first, Object::Deployment(_)) {
+        check_source(own.caller, first.fork_source())?;
+    }
     if new.is_some_and(|new| new.stack() != first.stack()) {
         return Err(own.caller.deny(format!("move {object} to another stack"), ADMIN));
     }
@@ -58,9 +62,7 @@ fn check_object(
         }
         (Some(Object::Service(old)), None) => service::check_removal(own, &old.spec),
         // A restart of the task, or of the writers of a volume.
-        (Some(Object::Task(old)), Some(Object::Task(_))) => {
-            own.check_source(old.template.service_annotations.fields.fork.as_ref())
-        }
+        (Some(Object::Task(_)), Some(Object::Task(_))) => Ok(()),
         (None, Some(Object::Network(new))) if new.spec.ingress => {
             Err(own.caller.deny("create the ingress network", ADMIN))
         }

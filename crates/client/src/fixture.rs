@@ -61,6 +61,7 @@ pub(crate) fn deployment(state: DeploymentState, services: Vec<ServiceView>) -> 
         revision: 8,
         caller: String::new(),
         provenance: Provenance::default(),
+        fork_source: String::new(),
         build_commits: Vec::new(),
         is_first: false,
         is_rollback: false,

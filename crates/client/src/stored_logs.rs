@@ -14,8 +14,8 @@ use crate::{Client, ClientError, LogQuery};
 /// Number of notices that are shown. A final notice counts the rest.
 const MAX_NOTICES: usize = 20;
 
-/// The node and the stack of logs, by task. Cheap to clone.
-pub type LogAddresses = Arc<BTreeMap<TaskId, (NodeId, String)>>;
+/// The logs that only their nodes may know of, by task. Cheap to clone.
+pub type LogAddresses = Arc<BTreeMap<TaskId, StoredLog>>;
 
 /// Selects logs by all conditions that are set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -41,6 +41,8 @@ pub struct StoredLog {
     pub node: NodeId,
     /// Empty for a service without a stack.
     pub stack: String,
+    /// The source of that stack if it was a fork; otherwise empty.
+    pub fork_source: String,
     /// Name of the service.
     pub service: String,
     /// Id of the service.
@@ -117,8 +119,9 @@ impl StoredLogs {
             }
             let [service, service_id] = [&log.service, &log.service_id].map(|it| printable(it));
             let stack = log.stack;
+            let fork_source = log.fork_source;
             let slot = log.slot;
-            all.logs.push(StoredLog { task, node, stack, service, service_id, slot });
+            all.logs.push(StoredLog { task, node, stack, fork_source, service, service_id, slot });
         }
         for gap in answer.gaps {
             all.add_gap(&gap.service, field::id(&gap.node, "node")?, gap.from_ns, gap.to_ns);
@@ -146,7 +149,7 @@ impl StoredLogs {
     /// The value for [`LogQuery::addresses`].
     #[must_use]
     pub fn addresses(&self) -> LogAddresses {
-        Arc::new(self.logs.iter().map(|log| (log.task, (log.node, log.stack.clone()))).collect())
+        Arc::new(self.logs.iter().map(|log| (log.task, log.clone())).collect())
     }
 
     /// Sentences that name the missing nodes and times. `time` formats a time.

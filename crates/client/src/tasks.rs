@@ -206,11 +206,12 @@ impl Client {
                 .into_iter()
                 .map(|(task, place)| v1::LogPlace { task: field::put_id(task), place });
             let addresses = query.tasks.iter().filter_map(|task| {
-                let (node, stack) = query.addresses.get(task)?.clone();
+                let log = query.addresses.get(task)?;
                 Some(v1::LogAddress {
                     task: field::put_id(*task),
-                    node: field::put_id(node),
-                    stack,
+                    node: field::put_id(log.node),
+                    stack: log.stack.clone(),
+                    fork_source: log.fork_source.clone(),
                 })
             });
             let request = v1::LogsRequest {

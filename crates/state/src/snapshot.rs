@@ -134,7 +134,7 @@ impl Snapshot {
         self.cluster().is_some_and(|cluster| cluster.is_drill)
     }
 
-    /// The record of a fork. A stack is a fork until its services and its copied volumes are gone.
+    /// The record of a fork. A stack is a fork until its services and its volumes are gone.
     #[must_use]
     pub fn fork_of(&self, stack: &str) -> Option<&Fork> {
         self.0.tables.fork_of(stack)

@@ -29,6 +29,8 @@ pub struct BackupSnapshot {
     pub cluster: String,
     /// The stack of the volume.
     pub stack: String,
+    /// The source of that stack if it was a fork; otherwise empty.
+    pub fork_source: String,
     /// The id of the volume.
     pub volume: String,
     /// The generation of the volume.
@@ -55,6 +57,7 @@ impl Default for BackupSnapshot {
             bytes: 0,
             cluster: String::new(),
             stack: String::new(),
+            fork_source: String::new(),
             volume: String::new(),
             generation: 0,
             lineage: 0,

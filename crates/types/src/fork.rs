@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 
 use crate::Timestamp;
 use crate::history::{RestoreSource, StackRevision};
+use crate::spec::Annotations;
 
-/// Label of a fork's services, secrets, configs and copied volumes: [`Fork::source`].
+/// Label of a fork's services, volumes, networks, secrets and configs: [`Fork::source`].
 pub const SOURCE_LABEL: &str = "swarm.fork.source";
-/// Label of its services and copied volumes: [`Fork::allows_outbound`].
+/// Label of its services and volumes: [`Fork::allows_outbound`].
 pub const OUTBOUND_LABEL: &str = "swarm.fork.outbound";
+/// Label of its volumes that are no copy of the source's data.
+pub const EMPTY_LABEL: &str = "swarm.fork.empty";
 
 /// What the managers record about a fork. It never changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +28,20 @@ impl Fork {
     pub fn mark(&self, labels: &mut BTreeMap<String, String>) {
         labels.insert(SOURCE_LABEL.to_owned(), self.source.clone());
         labels.insert(OUTBOUND_LABEL.to_owned(), self.allows_outbound.to_string());
+    }
+
+    /// Records the fork in the labels of a volume that starts without a copy.
+    pub fn mark_empty(&self, labels: &mut BTreeMap<String, String>) {
+        self.mark(labels);
+        labels.insert(EMPTY_LABEL.to_owned(), true.to_string());
+    }
+}
+
+impl Annotations {
+    /// The source of the fork that the object is or was part of; empty for other objects.
+    #[must_use]
+    pub fn fork_source(&self) -> &str {
+        self.fields.fork.as_ref().map_or("", |fork| &fork.source)
     }
 }
 

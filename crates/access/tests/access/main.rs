@@ -7,6 +7,7 @@ mod calls;
 mod canary;
 mod data;
 mod exposure;
+mod forks;
 mod host_access;
 mod messages;
 mod problems;

@@ -145,7 +145,7 @@ fn logs_and_usage_of_removed_tasks_need_their_stack() {
     let cx = Context { caller: &viewer, state: Some(&world.0), local_task: &|_| None };
     let passes = |path, request: Vec<u8>| call(path).request.unwrap()(&cx, &request).is_ok();
     let logs = |stack: &str, tasks| {
-        let address = v1::LogAddress { task: vec![1], node: Vec::new(), stack: stack.into() };
+        let address = v1::LogAddress { task: vec![1], stack: stack.into(), ..Default::default() };
         v1::LogsRequest { tasks, addresses: vec![address], ..Default::default() }.encode_to_vec()
     };
 

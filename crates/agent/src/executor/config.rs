@@ -137,21 +137,18 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
 }
 
 /// `None` if the log goes with its container. The sessions of `swarm debug` and `swarm run --like` may show
-/// secrets, which the viewers of the stack must not find later. A fork's output may show its source's data,
-/// and once the task is gone, no record says that a reader needs rights to the source.
+/// secrets, which the viewers of the stack must not find later.
 fn log_origin(task: &Task, spec: &ContainerSpec) -> Option<LogOrigin> {
     if spec.attached || spec.target_task.is_some() {
         return None;
     }
     let service_id = task.service()?;
     let service = &task.template.service_annotations;
-    if service.fields.fork.is_some() {
-        return None;
-    }
     Some(LogOrigin {
         owner: LogOwner {
             node: task.node?.to_string(),
             stack: service.stack().to_owned(),
+            fork_source: service.fork_source().to_owned(),
             service: service.name.clone(),
         },
         service_id: service_id.to_string(),

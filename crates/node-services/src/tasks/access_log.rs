@@ -106,8 +106,12 @@ async fn locate(
     }
     logs.sort_by_key(|it| it.created_ns);
     let newest = logs.into_iter().rev().take(MAX_TASKS_PER_REQUEST);
-    let addresses =
-        newest.map(|it| v1::LogAddress { task: it.task, node: it.node, stack: it.stack });
+    let addresses = newest.map(|it| v1::LogAddress {
+        task: it.task,
+        node: it.node,
+        stack: it.stack,
+        fork_source: it.fork_source,
+    });
     let failures =
         missing.into_iter().map(|failure| v1::AccessLogResponse { failure, ..Default::default() });
     Ok((addresses.collect(), failures.collect()))

@@ -23,20 +23,20 @@ pub(super) struct Selection {
     query: LogQuery,
     places: BTreeMap<TaskId, LogPosition>,
     pattern: Option<LogPattern>,
-    /// The stacks by which the caller was authorized.
-    stacks: BTreeMap<TaskId, String>,
+    /// The addresses, by whose stack and fork source the caller was authorized.
+    addresses: BTreeMap<TaskId, v1::LogAddress>,
 }
 
 impl Selection {
     pub(super) fn of(request: &v1::LogsRequest) -> Result<Self, Status> {
         let pattern = Some(&request.grep).filter(|it| !it.is_empty()).map(|it| it.parse());
         let invalid = |error: InvalidPattern| Status::invalid_argument(error.to_string());
-        let stack = |it: &v1::LogAddress| Ok((super::task_id(&it.task)?, it.stack.clone()));
+        let address = |it: &v1::LogAddress| Ok((super::task_id(&it.task)?, it.clone()));
         Ok(Self {
             query: query(request)?,
             places: places(request)?,
             pattern: pattern.transpose().map_err(invalid)?,
-            stacks: request.addresses.iter().map(stack).collect::<Result<_, Status>>()?,
+            addresses: request.addresses.iter().map(address).collect::<Result<_, Status>>()?,
         })
     }
 }
@@ -104,8 +104,10 @@ async fn one(
     sender: &Sender<v1::LogsResponse>,
 ) -> Result<(), Error> {
     let id = task.as_str();
-    if let Some(stack) = selection.stacks.get(&task)
-        && runtime.log_owner(id).is_none_or(|owner| owner.stack != *stack)
+    if let Some(claimed) = selection.addresses.get(&task)
+        && runtime.log_owner(id).is_none_or(|owner| {
+            owner.stack != claimed.stack || owner.fork_source != claimed.fork_source
+        })
     {
         return Err(Error::NoLogs { id: id.to_owned() });
     }

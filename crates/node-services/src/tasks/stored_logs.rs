@@ -152,6 +152,7 @@ fn log_to_proto(log: StoredLog, node: NodeId) -> v1::StoredLog {
         task: log.id.into_bytes(),
         node: field::put_id(node),
         stack: log.origin.owner.stack,
+        fork_source: log.origin.owner.fork_source,
         service: log.origin.owner.service,
         service_id: log.origin.service_id,
         slot: log.origin.slot,
@@ -161,6 +162,6 @@ fn log_to_proto(log: StoredLog, node: NodeId) -> v1::StoredLog {
 }
 
 fn gap_to_proto(gap: LogGap, node: NodeId) -> v1::LogGap {
-    let LogGap { owner: LogOwner { stack, service, .. }, from_ns, to_ns } = gap;
-    v1::LogGap { node: field::put_id(node), stack, service, from_ns, to_ns }
+    let LogGap { owner: LogOwner { stack, fork_source, service, .. }, from_ns, to_ns } = gap;
+    v1::LogGap { node: field::put_id(node), stack, fork_source, service, from_ns, to_ns }
 }

@@ -162,6 +162,7 @@ pub(super) async fn list_snapshots(
         path: it.path.unwrap_or_default(),
         bytes: it.bytes,
         stack: it.stack,
+        fork_source: it.fork_source,
         cluster: it.cluster,
         images: it.images,
     });

@@ -35,6 +35,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
     DeploymentView {
         id: deployment.id,
         stack: deployment.stack().to_owned(),
+        fork_source: deployment.fork_source().to_owned(),
         revision: deployment.revision,
         caller: deployment.caller.clone(),
         provenance: deployment.provenance.clone(),

@@ -8,7 +8,7 @@ use swarm_state::Snapshot;
 use swarm_types::ClusterTime;
 use swarm_types::compose_labels::CONTAINER_NAME;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
-use swarm_types::fork::{Fork, SOURCE_LABEL};
+use swarm_types::fork::{EMPTY_LABEL, Fork, OUTBOUND_LABEL, SOURCE_LABEL};
 use swarm_types::names::NameRule;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::volume::is_copy_option;
@@ -30,6 +30,9 @@ use crate::volumes::history::stack_revision;
 
 /// Proxies that read these labels from the Docker API would give the fork the source's host names.
 const PROXY_LABEL_PREFIXES: [&str; 2] = ["traefik.", "caddy"];
+
+/// Only the managers write these on a volume.
+const RECORD_LABELS: [&str; 3] = [SOURCE_LABEL, OUTBOUND_LABEL, EMPTY_LABEL];
 
 /// A placeholder in the name of a volume.
 pub(crate) const SERVICE_NAME: &str = "{{.Service.Name}}";
@@ -139,6 +142,7 @@ impl<'a> Rewrite<'a> {
             }));
         }
         annotations.name = self.names.in_fork(&annotations.name);
+        annotations.labels.insert(SOURCE_LABEL.to_owned(), self.fork.source.clone());
         NameRule::Dns.relax(annotations);
     }
 
@@ -211,7 +215,9 @@ impl<'a> Rewrite<'a> {
     /// `service` is the service's name in the source, after which the copied volume may be named.
     fn mount(&mut self, mount: &mut Mount, service: &str) -> Result<(), ForkRefusal> {
         if let Some(options) = &mut mount.volume {
-            options.labels.retain(|key, _| !is_copy_option(key) && key != SOURCE_LABEL);
+            options
+                .labels
+                .retain(|key, _| !is_copy_option(key) && !RECORD_LABELS.contains(&key.as_str()));
         }
         // An anonymous volume has no name to translate.
         if mount.source.is_empty() {

@@ -325,6 +325,7 @@ fn released(outcomes: &[Option<DeploymentState>]) -> Timeline {
             stack: "shop".to_owned(),
             caller: String::new(),
             provenance: Provenance::default(),
+            fork_source: String::new(),
             build_commits: Vec::new(),
             is_first: false,
             target_revision: 0,

@@ -76,6 +76,10 @@ pub(crate) fn new_volume(
     let declared = declared_labels(&labels);
     // The record keeps the scope in a field of its own.
     labels.remove(SCOPE_LABEL);
+    // What a fork writes to a new volume may be its source's data too.
+    if let Some(fork) = &mounter.annotations.fields.fork {
+        fork.mark_empty(&mut labels);
+    }
     let annotations = Annotations::of(Kind::Volume, mount.name.clone(), labels);
 
     // A global service needs a copy on each node. No spec names the volume for an image's `VOLUME`, so

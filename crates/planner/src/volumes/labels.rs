@@ -103,7 +103,8 @@ fn group_warnings(view: &Snapshot, volume: &Volume, new: &VolumePolicy) -> Vec<S
 /// Refuses a change of the `swarm.fork.*` labels. Also refuses backups or standby copies in a fork, because a
 /// fork's data is deleted with it.
 fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(), VolumeRefusal> {
-    if new.fields.fork != volume.annotations.fields.fork {
+    let old = &volume.annotations.fields;
+    if new.fields.fork != old.fork || new.fields.starts_empty != old.starts_empty {
         return Err(VolumeRefusal::ForkLabels);
     }
     if view.fork_of(&volume.stack).is_none() {

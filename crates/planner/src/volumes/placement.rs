@@ -142,7 +142,8 @@ fn pinned(
             });
         }
         // A fork's volume must not start empty before its data is copied.
-        if volume.annotations.fields.fork.is_some() && volume.copy == CurrentCopy::Initial {
+        let fields = &volume.annotations.fields;
+        if fields.fork.is_some() && !fields.starts_empty && volume.copy == CurrentCopy::Initial {
             let stack = volume.stack.clone();
             return Err(TaskFault::ForkNotCopied { volume: volume.name().to_owned(), stack });
         }

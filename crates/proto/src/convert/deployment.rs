@@ -81,6 +81,7 @@ mirror!(PlannedObject {
 mirror!(DeploymentView {
     id: id,
     stack: same,
+    fork_source: same,
     revision: same,
     caller: same,
     provenance: filled,

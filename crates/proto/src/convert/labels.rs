@@ -17,6 +17,7 @@ words! {
 mirror!(LabelFields {
     stack: same,
     fork: maybe,
+    starts_empty: same,
     outlives_stack: same,
     compose_names: same,
     version_of: same,

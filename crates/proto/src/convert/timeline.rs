@@ -16,6 +16,7 @@ words! {
 mirror!(VolumeSnapshot {
     id: same,
     stack: same,
+    fork_source: same,
     revision: maybe,
     backup: same,
     path: same,

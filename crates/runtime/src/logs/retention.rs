@@ -47,6 +47,9 @@ pub struct LogOwner {
     pub node: String,
     /// Empty for a service without a stack.
     pub stack: String,
+    /// The source of that stack if it is a fork; otherwise empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub fork_source: String,
     /// Name of the service.
     pub service: String,
 }

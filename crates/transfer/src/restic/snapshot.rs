@@ -18,6 +18,7 @@ pub(super) const BYTES_TAG: &str = "swarm.bytes=";
 pub(super) const FILES_TAG: &str = "swarm.files=";
 const CLUSTER_TAG: &str = "swarm.cluster=";
 const STACK_TAG: &str = "swarm.stack=";
+const FORK_SOURCE_TAG: &str = "swarm.fork-source=";
 const VOLUME_TAG: &str = "swarm.volume=";
 const GENERATION_TAG: &str = "swarm.generation=";
 const LINEAGE_TAG: &str = "swarm.lineage=";
@@ -35,6 +36,8 @@ const TAKEN_TAG: &str = "swarm.taken=";
 pub struct Tags<'a> {
     /// See [`Snapshot::stack`].
     pub stack: &'a str,
+    /// See [`Snapshot::fork_source`].
+    pub fork_source: &'a str,
     /// See [`Snapshot::volume`].
     pub volume: &'a str,
     /// See [`Snapshot::generation`].
@@ -60,6 +63,7 @@ impl Tags<'_> {
         let tags = [
             (CLUSTER_TAG, cluster),
             (STACK_TAG, self.stack),
+            (FORK_SOURCE_TAG, self.fork_source),
             (VOLUME_TAG, self.volume),
             (GENERATION_TAG, generation.as_str()),
             (LINEAGE_TAG, lineage.as_str()),
@@ -129,6 +133,7 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
             bytes: number(BYTES_TAG),
             cluster: text(CLUSTER_TAG),
             stack: text(STACK_TAG),
+            fork_source: text(FORK_SOURCE_TAG),
             volume: text(VOLUME_TAG),
             generation: number(GENERATION_TAG),
             lineage: number(LINEAGE_TAG),

@@ -42,6 +42,8 @@ pub struct LabelFields {
     pub stack: String,
     /// The object is part of a fork.
     pub fork: Option<crate::fork::Fork>,
+    /// The volume of a fork is no copy, so it waits for no data.
+    pub starts_empty: bool,
     /// The object is not removed with its stack.
     pub outlives_stack: bool,
     /// The object may have any name that Docker Compose allows.

@@ -53,6 +53,7 @@ pub const WRITTEN_BY_SWARM: &[&str] = &[
     provenance::COMMIT_LABEL,
     fork::SOURCE_LABEL,
     fork::OUTBOUND_LABEL,
+    fork::EMPTY_LABEL,
     spec::VERSION_OF_LABEL,
     spec::PREDEFINED_LABEL,
     WAIVER_LABEL,
@@ -97,7 +98,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: fork::SOURCE_LABEL,
-        kinds: &[Service, Volume, Payload],
+        kinds: &[Service, Volume, Network, Payload],
         value: "the name of a stack",
         field: "fork",
         effect: "The managers record which stack's data a fork has. Users cannot change it.",
@@ -114,6 +115,14 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| {
             set(&mut need(&mut it.fork, fork::SOURCE_LABEL)?.allows_outbound, text.parse().ok())
         },
+    },
+    Label {
+        key: fork::EMPTY_LABEL,
+        kinds: &[Volume],
+        value: "true or false",
+        field: "starts_empty",
+        effect: "The managers record that a fork's volume is no copy of the source's data.",
+        set: |it, _, text| set(&mut it.starts_empty, text.parse().ok()),
     },
     Label {
         key: spec::VERSION_OF_LABEL,

@@ -61,6 +61,15 @@ impl Object {
         }
     }
 
+    /// The source of the fork that the object is or was part of; empty for other objects.
+    #[must_use]
+    pub fn fork_source(&self) -> &str {
+        match self {
+            Self::Deployment(deployment) => deployment.fork_source(),
+            _ => self.annotations().fork_source(),
+        }
+    }
+
     /// The name that users see. A node without one has the name of its host.
     #[must_use]
     pub fn name(&self) -> String {

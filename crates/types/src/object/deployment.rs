@@ -65,6 +65,14 @@ impl Deployment {
         &self.annotations.name
     }
 
+    /// The source of the fork that it has deployed, as its specs record it; empty for an ordinary stack.
+    #[must_use]
+    pub fn fork_source(&self) -> &str {
+        let mut specs = self.services.iter().flat_map(|it| it.spec.iter().chain(&it.before));
+        let fork = specs.find_map(|spec| spec.annotations.fields.fork.as_ref());
+        fork.map_or("", |fork| &fork.source)
+    }
+
     /// The service of that name, and its status.
     #[must_use]
     pub fn service(&self, name: &str) -> Option<(&DeployedService, &ServiceStatus)> {
@@ -418,6 +426,8 @@ pub struct DeploymentView {
     pub id: DeploymentId,
     /// Name of the stack.
     pub stack: String,
+    /// As [`Deployment::fork_source`].
+    pub fork_source: String,
     /// As in [`Deployment`].
     pub revision: u64,
     /// As in [`Deployment`].

@@ -20,6 +20,8 @@ pub struct VolumeSnapshot {
     pub completed_at: Timestamp,
     /// The stack that its volume had.
     pub stack: String,
+    /// The source of that stack if it was a fork; otherwise empty.
+    pub fork_source: String,
     /// The release that the data belongs to; `None` if the stack had no recorded deployment.
     pub revision: Option<StackRevision>,
     /// The same for all volumes of a backup; empty if Swarm has not made the snapshot.

@@ -67,6 +67,7 @@ fn deployment(revision: u64) -> DeploymentView {
         revision,
         caller: String::new(),
         provenance: Default::default(),
+        fork_source: String::new(),
         build_commits: Vec::new(),
         is_first: false,
         is_rollback: false,

@@ -47,15 +47,15 @@ fn a_container_is_named_and_labelled_after_its_task() {
 }
 
 #[test]
-fn log_of_a_fork_does_not_outlive_its_container() {
+fn log_of_a_fork_records_its_source() {
     let ordinary = with_container(|_| {});
     let mut forked = ordinary.clone();
     let service = &mut std::sync::Arc::make_mut(&mut forked.template).service_annotations;
     service.fields.fork = Some(Fork { source: "shop".to_owned(), allows_outbound: false });
     let origin = |task: &Task| log_origin(task, task.spec().container().unwrap());
 
-    assert!(origin(&ordinary).is_some());
-    assert_eq!(origin(&forked), None);
+    assert_eq!(origin(&ordinary).unwrap().owner.fork_source, "");
+    assert_eq!(origin(&forked).unwrap().owner.fork_source, "shop");
 }
 
 #[test]

@@ -73,6 +73,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         let copy = job.runtime().reported_volume(volume.name()).await?.unwrap_or_default();
         let tags = Tags {
             stack: &volume.stack,
+            fork_source: volume.annotations.fork_source(),
             volume: volume.id.as_str(),
             generation: volume.generation,
             lineage: volume.activity.lineage,

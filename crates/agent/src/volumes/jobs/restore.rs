@@ -85,7 +85,8 @@ impl Part<'_> {
         }
         let id = source.id.parse().map_err(|_| self.missing())?;
         let kept = runtime.find_in_history(&source.volume, id).await?.ok_or(failure)?;
-        self.check_owner(&source.id, &kept.about.stack)?;
+        // A fork has no history.
+        self.check_owner(&source.id, &kept.about.stack, "")?;
         let copy = self.new_copy(&kept.labels).await?;
         self.staging.stage_from_history(copy, &kept).await?;
         self.publish(kept.about.volume.as_str(), kept.images).await
@@ -129,9 +130,12 @@ impl Part<'_> {
         JobFault::NoSnapshot { snapshot, volume: source.volume.clone() }.into()
     }
 
-    /// Another stack may have had a volume of the same name.
-    fn check_owner(&self, id: &str, stack: &str) -> Result<(), CopyFailure> {
-        if self.job.operation.by_deployer && stack != self.restore.owner {
+    /// Another stack may have had a volume of the same name. The data of a fork goes only into a volume with
+    /// the same record, for which the managers have checked the deployer's rights.
+    fn check_owner(&self, id: &str, stack: &str, fork_source: &str) -> Result<(), CopyFailure> {
+        let leaves_fork =
+            !fork_source.is_empty() && fork_source != self.volume.annotations.fork_source();
+        if self.job.operation.by_deployer && (stack != self.restore.owner || leaves_fork) {
             let snapshot = short_id(id).to_owned();
             let volume = self.volume.name().to_owned();
             return Err(JobFault::ForeignSnapshot { snapshot, volume }.into());
@@ -200,7 +204,7 @@ async fn find_backups(
     for (part, (repository, position)) in parts.iter().zip(repositories) {
         let id = part.restore.source.id.as_str();
         let snapshot = select_backup(&listings[id], id)?[position];
-        part.check_owner(&snapshot.id, &snapshot.stack)?;
+        part.check_owner(&snapshot.id, &snapshot.stack, &snapshot.fork_source)?;
         if part.replaces
             && let Some(path) = snapshot.path.clone()
         {

@@ -50,15 +50,6 @@ pub enum OperationRefusal {
     /// A name is too long, or has control characters.
     #[error("invalid snapshot or volume name: use at most 255 printable bytes")]
     InvalidName,
-    /// Forks get no backups.
-    #[error(
-        "stack {stack} is a fork, which gets no backups: to keep its data, run `swarm volume \
-         export VOLUME`"
-    )]
-    BackupOfFork {
-        /// The stack's name.
-        stack: String,
-    },
     /// Another operation runs, and doesn't give way.
     #[error("{why}")]
     Busy {

@@ -2,10 +2,12 @@
 //!
 //! A round here is a standby round, which sends a volume's changed blocks to its standby copy.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{OperationFault, OperationWarning};
+use swarm_types::labels::Kind;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
     BackupRecord, OperationKind, OperationOutcome, OperationPhase, OperationProgress, PhaseResult,
@@ -336,10 +338,15 @@ fn restored_volume(
             copy: operation.copy.clone(),
         });
     }
+    // The new volume joins the stack of the first one, and has its data.
+    let mut labels = BTreeMap::new();
+    if let Some(fork) = &running.first.annotations.fields.fork {
+        fork.mark(&mut labels);
+    }
     Ok(Change::CreateVolume(Box::new(Volume {
         id: ids.draw(),
         meta: Meta::default(),
-        annotations: Annotations { name, ..Annotations::default() },
+        annotations: Annotations::of(Kind::Volume, name, labels),
         declared: Default::default(),
         former_stacks: Vec::new(),
         anonymous_path: String::new(),

@@ -154,11 +154,6 @@ pub fn start_operation(
     if texts.iter().any(is_invalid) {
         return Err(OperationRefusal::InvalidName);
     }
-    // A fork gets no backups. They would outlive the fork, and a later stack of the same name could restore them.
-    let stack = view.volume_by_name(&request.volume).map_or(&request.stack, |it| &it.stack);
-    if request.kind == OperationKind::Backup && view.fork_of(stack).is_some() {
-        return Err(OperationRefusal::BackupOfFork { stack: stack.to_owned() });
-    }
     // A request without a volume is for the whole stack, and so is every restore point.
     if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
         return whole_stack::start(view, request, now);
@@ -321,6 +316,9 @@ pub(crate) fn empty_volume(view: &Snapshot, id: VolumeId, name: &str, stack: &st
     let mut labels = declared.clone();
     // The scope is a field of the volume, so its label stays only in `declared`.
     labels.remove(SCOPE_LABEL);
+    if let Some(fork) = view.fork_of(stack) {
+        fork.mark_empty(&mut labels);
+    }
     let annotations = Annotations::of(Kind::Volume, name.to_owned(), labels);
     Volume { declared, ..blank_volume(id, annotations, stack) }
 }

@@ -285,22 +285,31 @@ fn record_outlives_label_changes_and_the_removal_of_all_services() {
 }
 
 #[test]
-fn backup_of_a_fork_is_refused() {
-    let mut rig = running(&files("s"));
-    fork(&mut rig, files("f"));
+fn everything_that_a_fork_creates_records_its_source() {
+    let mut rig = running(&with_network(files("s"), NetworkId::MIN));
+    let forked = || with_network(files("f"), NetworkId::MAX);
+    fork(&mut rig, forked());
+    let later = edited(project("f", "cache:1", "f_later"), |spec| {
+        spec.annotations.name = "f_cache".to_owned();
+        container(spec).mounts.push(Mount { target: "/anonymous".into(), ..Mount::default() });
+    });
+    let mut both = forked();
+    both.services.extend(later.services);
+    rig.submit(&both, DeployOptions::default());
+    rig.pass(5);
+
     let view = rig.world.view();
-
-    for (volume, stack, is_fork) in [("f_data", "", true), ("", "f", true), ("s_data", "", false)] {
-        let mut request = OperationRequest::new(OperationId::MAX, OperationKind::Backup, volume);
-        request.stack = stack.to_owned();
-
-        let started = start_operation(&view, &request, &mut rig.ids, rig.world.now);
-
-        assert_eq!(
-            started.is_err_and(|it| it.to_string().contains("is a fork")),
-            is_fork,
-            "{request:?}"
-        );
+    let volumes = Vec::from_iter(view.volumes().filter(|it| it.stack == "f"));
+    assert_eq!(volumes.len(), 3, "{volumes:?}");
+    for volume in volumes {
+        assert_eq!(volume.annotations.fork_source(), "s", "{}", volume.name());
+        assert_eq!(volume.annotations.fields.starts_empty, volume.name() != "f_data");
+    }
+    let cache = rig.service("f_cache").id;
+    assert!(view.tasks_of_service(&cache).any(|task| task.node.is_some()));
+    assert_eq!(view.network_by_name("f_back").unwrap().spec.annotations.fork_source(), "s");
+    for (stack, source) in [("f", "s"), ("s", "")] {
+        assert_eq!(view.deployments_of(stack).last().unwrap().fork_source(), source);
     }
 }
 

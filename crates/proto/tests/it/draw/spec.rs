@@ -40,7 +40,7 @@ fields! {
         stack, outlives_stack, compose_names, version_of, predefined, file_image, commit, routes, schedule,
         job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy,
         waived_constraints, error_limit, has_access_log, route_options, shared_folders,
-        placeholder_binds, macvlan_parents, fork
+        placeholder_binds, macvlan_parents, fork, starts_empty
     }
     Fork { source, allows_outbound }
     Route { host, path, port, scheme, certificate, redirect_to }

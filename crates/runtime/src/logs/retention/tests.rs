@@ -24,7 +24,12 @@ impl Node {
     /// Starts the task `STACK_SERVICE.NUMBER`. Line N has the time N seconds.
     fn start(&self, id: &str, lines: i64) {
         let prefix = |end| id.split(end).next().unwrap().to_owned();
-        let owner = LogOwner { node: "n".into(), stack: prefix('_'), service: prefix('.') };
+        let owner = LogOwner {
+            node: "n".into(),
+            stack: prefix('_'),
+            service: prefix('.'),
+            ..LogOwner::default()
+        };
         let dir = self.0.path().join(id);
         std::fs::create_dir(&dir).unwrap();
         self.1.register(id, &LogOrigin { owner, ..LogOrigin::default() }).unwrap();

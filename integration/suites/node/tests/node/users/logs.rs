@@ -46,7 +46,12 @@ fn rights_follow_the_stack_that_is_stored_with_the_log() {
 
 /// Whether a request that claims this stack for the log gets lines.
 fn has_lines(manager: &Node, task: &str, node: &str, stack: &str) -> bool {
-    let address = v1::LogAddress { task: task.into(), node: node.into(), stack: stack.into() };
+    let address = v1::LogAddress {
+        task: task.into(),
+        node: node.into(),
+        stack: stack.into(),
+        ..Default::default()
+    };
     let tasks = vec![task.into()];
     let addresses = vec![address];
     let request = v1::LogsRequest { tasks, addresses, stdout: true, ..Default::default() };

@@ -1,0 +1,210 @@
+//! The fork `shop-pr-41` of `shop`, and a deployer with the grant `shop-pr-*`.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use swarm_access::{Action, Caller, Context, authorize, call};
+use swarm_proto::records::encode_object;
+use swarm_proto::{field, v1};
+use swarm_types::fork::Fork;
+use swarm_types::labels::Kind;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
+use swarm_types::{Change, Object, Role, TaskId};
+
+use crate::world::*;
+
+const FORK: &str = "shop-pr-41";
+const WEB: &str = "shop-pr-41_web";
+const DATA: &str = "shop-pr-41_data";
+
+fn previews() -> Caller {
+    user(Role::Deployer, &["shop-pr-*"])
+}
+
+fn both() -> Caller {
+    user(Role::Deployer, &["shop-pr-*", "shop"])
+}
+
+fn recorded(kind: Kind, name: &str) -> Annotations {
+    let mut labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), FORK.to_owned())]);
+    Fork { source: "shop".to_owned(), allows_outbound: false }.mark(&mut labels);
+    Annotations::of(kind, name.to_owned(), labels)
+}
+
+fn web() -> ServiceSpec {
+    ServiceSpec { annotations: recorded(Kind::Service, WEB), ..spec(WEB, FORK) }
+}
+
+/// A cluster with the fork's service and task, and its payloads, network and volume under the name `DATA`.
+fn with_fork() -> World {
+    let mut world = World::new();
+    let mut volume = create_volume(DATA, FORK);
+    if let Change::CreateVolume(volume) = &mut volume {
+        volume.annotations = recorded(Kind::Volume, DATA);
+    }
+    world.apply(&[
+        create(web()),
+        create_secret(recorded(Kind::Payload, DATA)),
+        create_config(recorded(Kind::Payload, DATA)),
+        create_network(recorded(Kind::Network, DATA), false),
+        volume,
+    ]);
+    world.add_task(WEB);
+    world
+}
+
+/// The answers that can have something of the fork, each with [`PASSWORD`] in its place.
+fn answers(fork: &World) -> Vec<(&'static str, Vec<u8>)> {
+    let history = |object: Object| {
+        let change = v1::PastChange { before: encode_object(&object), ..Default::default() };
+        let entries = vec![v1::HistoryEntry { change: Some(change), after: Vec::new() }];
+        v1::ListHistoryResponse { entries, ..Default::default() }.encode_to_vec()
+    };
+    let service = fork.0.service_by_name(WEB).unwrap();
+    let config = fork.0.config_by_name(DATA).unwrap();
+    let fault = v1::Fault { output: PASSWORD.to_owned(), ..Default::default() };
+    let deployment = v1::DeploymentView {
+        stack: FORK.to_owned(),
+        fork_source: "shop".to_owned(),
+        failures: vec![v1::DeploymentFailure { fault: Some(fault), ..Default::default() }],
+        ..Default::default()
+    };
+    let log = v1::StoredLog {
+        stack: FORK.to_owned(),
+        fork_source: "shop".to_owned(),
+        service: PASSWORD.to_owned(),
+        ..Default::default()
+    };
+    let backup = v1::VolumeSnapshot {
+        stack: FORK.to_owned(),
+        fork_source: "shop".to_owned(),
+        path: PASSWORD.to_owned(),
+        ..Default::default()
+    };
+    let deployments = vec![deployment];
+    vec![
+        ("Control/ListHistory", history(Object::Service(service.clone()))),
+        ("Control/ListHistory", history(Object::Config(config.clone()))),
+        (
+            "Control/GetConfig",
+            v1::GetConfigResponse { config: Some(config.as_ref().into()), ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/ListDeployments",
+            v1::ListDeploymentsResponse { deployments, ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Tasks/ListLogs",
+            v1::ListLogsResponse { logs: vec![log], ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Tasks/ListSnapshots",
+            v1::ListSnapshotsResponse { snapshots: vec![backup] }.encode_to_vec(),
+        ),
+    ]
+}
+
+#[test]
+fn answers_about_a_removed_fork_need_its_source() {
+    // Nothing in the state says any longer that the name was a fork's.
+    let mut now = World::new();
+    now.apply(&[create(spec(WEB, FORK))]);
+
+    for (name, message) in answers(&with_fork()) {
+        for (caller, expected) in [(previews(), false), (both(), true)] {
+            let cx = Context { caller: &caller, state: Some(&now.0), local_task: &|_| None };
+
+            let passed = call(&format!("/swarm.v1.{name}")).pass_answer(&cx, &message).unwrap();
+
+            let has_password = String::from_utf8_lossy(&passed.unwrap()).contains(PASSWORD);
+            assert_eq!(has_password, expected, "{name}");
+        }
+    }
+}
+
+#[test]
+fn requests_for_what_a_fork_leaves_behind_need_its_source() {
+    let mut world = with_fork();
+    let template = world.task(WEB).template.clone();
+    world.apply(&[Change::RemoveService(world.service(WEB).id)]);
+    let task = field::put_id(id::<TaskId>());
+    let logs = |addresses| {
+        v1::LogsRequest { tasks: vec![task.clone()], addresses, ..Default::default() }
+            .encode_to_vec()
+    };
+    let address = v1::LogAddress {
+        task: task.clone(),
+        stack: FORK.to_owned(),
+        fork_source: "shop".to_owned(),
+        ..Default::default()
+    };
+    let deploy = |stack: v1::StackSpec| {
+        v1::DeployStackRequest { stack: Some(stack), ..Default::default() }.encode_to_vec()
+    };
+    let other = v1::StackSpec { name: "shop-pr-42".to_owned(), ..Default::default() };
+    let fork = v1::Fork { source: "shop".to_owned(), allows_outbound: false };
+    let data_from = Some(v1::ForkRequest { fork: Some(fork), ..Default::default() });
+    let name = || DATA.to_owned();
+
+    for (name, message) in [
+        ("Tasks/Logs", logs(vec![address])),
+        ("Tasks/Logs", logs(Vec::new())),
+        (
+            "Tasks/ExportVolume",
+            v1::ExportVolumeRequest { name: name(), ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Tasks/ListSnapshots",
+            v1::ListSnapshotsRequest { volume: name(), ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Control/StartVolumeOperation",
+            v1::StartVolumeOperationRequest { volume: name(), ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
+            "Files/Read",
+            v1::ReadFilesRequest { container: task.clone(), path: None }.encode_to_vec(),
+        ),
+        ("Control/DeployStack", deploy(v1::StackSpec { name: FORK.into(), ..Default::default() })),
+        (
+            "Control/DeployStack",
+            deploy(v1::StackSpec { images_from: FORK.into(), ..other.clone() }),
+        ),
+        ("Control/DeployStack", deploy(v1::StackSpec { data_from, ..other })),
+    ] {
+        for (caller, expected) in [(previews(), "--stack-add shop"), (both(), "")] {
+            let local_task = |_| Some(template.clone());
+            let cx = Context { caller: &caller, state: Some(&world.0), local_task: &local_task };
+
+            let verdict = call(&format!("/swarm.v1.{name}")).request.unwrap()(&cx, &message);
+
+            assert_verdict(verdict, expected, name);
+        }
+    }
+}
+
+#[test]
+fn later_stack_of_the_same_name_gets_no_object_of_the_fork() {
+    let fork = with_fork();
+    let secret = Object::Secret(fork.0.secret_by_name(DATA).unwrap().clone());
+    let mut world = World::new();
+    world.apply(&[
+        create_secret(recorded(Kind::Payload, DATA)),
+        create_config(recorded(Kind::Payload, DATA)),
+        create_network(recorded(Kind::Network, DATA), false),
+    ]);
+    type Use = fn(&World, &mut ServiceSpec, &str);
+    let uses: [Use; 3] = [World::add_secret, World::add_config, World::join];
+
+    for (caller, expected) in [(previews(), "a fork of stack shop"), (both(), "")] {
+        assert_verdict(authorize(&caller, Action::Define(&secret)), expected, "a guess");
+        for (index, add) in uses.iter().enumerate() {
+            let mut later = spec(WEB, FORK);
+            add(&world, &mut later, DATA);
+            assert_verdict(world.write(&caller, &[create(later)]), expected, &index.to_string());
+        }
+    }
+}
