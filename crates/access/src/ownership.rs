@@ -173,7 +173,10 @@ impl<'a> Ownership<'a> {
         // A rotation gives the service the object that has the name.
         let container = new.task.container().into_iter();
         let secrets = container.clone().flat_map(|it| &it.secrets).map(|it| it.name.as_str());
-        let secrets = secrets.chain(new.route_secrets());
+        // The login of a fork's route is an admin's. Its tasks don't get that secret.
+        let is_fork = new.annotations.fields.fork.is_some();
+        let route_secrets = if is_fork { Vec::new() } else { Vec::from_iter(new.route_secrets()) };
+        let secrets = secrets.chain(route_secrets);
         let secrets =
             secrets.filter_map(|it| state.secret_by_name(it).cloned().map(Object::Secret));
         let configs = container.flat_map(|it| &it.configs);

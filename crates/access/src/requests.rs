@@ -233,6 +233,9 @@ pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Chec
             source => cx.authorize(Action::Change(source))?,
         }
     }
+    if stack.fork_routes.as_ref().is_some_and(|it| !it.routes.is_empty()) {
+        return Err(cx.caller.deny("give a fork a route", ADMIN));
+    }
     let requested = stack.data_from.as_ref().and_then(|it| it.fork.as_ref()).map(|it| &it.source);
     for source in requested.into_iter().chain(state.fork_of(&stack.name).map(|it| &it.source)) {
         cx.authorize(Action::Change(source))?;

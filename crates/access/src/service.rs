@@ -60,7 +60,7 @@ pub(crate) fn check_write(
         target.map_or(Ok(()), |task| check_enter(own, &task.template)),
         check_networks(own, after, granted, new),
         check_ports(own, granted, new),
-        check_hostnames(own, granted, new),
+        check_routes(own, old, granted, new),
         check_admin_labels(own, old, new),
         if has_new_repository { registry::check(own.caller, new.image()) } else { Ok(()) },
     ])
@@ -152,7 +152,7 @@ pub(crate) fn check_restore(
     check_unreserved(own, target, "restore")
         .and_then(|()| check_networks(own, after, present, target))
         .and_then(|()| check_ports(own, present, target))
-        .and_then(|()| check_hostnames(own, present, target))
+        .and_then(|()| check_routes(own, present, present, target))
         .and_then(|()| check_admin_labels(own, present, target))
 }
 
@@ -290,6 +290,29 @@ fn check_ports(
         ports if ports.is_empty() => Ok(()),
         ports => Err(own.caller.deny(format!("publish port {ports}"), Grant::Ports(&ports))),
     }
+}
+
+/// Checks the routes that a service gets in place of those of `old`. A fork's routes show its source's data, so
+/// they are an admin's: a deployer needs no grant to keep them, and can only take them away.
+fn check_routes(
+    own: &Ownership<'_>,
+    old: Option<&ServiceSpec>,
+    granted: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Denied> {
+    let fields = &new.annotations.fields;
+    if fields.fork.is_none() {
+        return check_hostnames(own, granted, new);
+    }
+    let are_kept = old.is_some_and(|old| {
+        let before = &old.annotations.fields;
+        before.routes == fields.routes && before.route_options == fields.route_options
+    });
+    if are_kept || !new.is_routed() {
+        return Ok(());
+    }
+    let action = format!("set the route of service {} in a fork", new.annotations.name);
+    Err(own.caller.deny(action, ADMIN))
 }
 
 /// The host names of `granted` count as granted.

@@ -72,3 +72,25 @@ impl ForkRequest {
         self.states.is_empty()
     }
 }
+
+/// The part of a deploy that replaces the routes of a fork. Without it, they stay as they are.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ForkRoutes {
+    /// Empty to take all routes away.
+    pub routes: Vec<ForkRoute>,
+    /// The name of the secret with the users who may log in; empty for no login.
+    pub login: String,
+    /// The client addresses and ranges that get an answer; empty for all.
+    pub allow: Vec<String>,
+}
+
+/// An address at which the proxy serves a service of a fork.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForkRoute {
+    /// The service's name, with that of its stack.
+    pub service: String,
+    /// `HOST` or `HOST/PATH`.
+    pub address: String,
+    /// The port of its tasks; `None` for the one in the files or in the image.
+    pub port: Option<u16>,
+}

@@ -8,6 +8,7 @@ use swarm_proto::records::encode_object;
 use swarm_proto::{field, v1};
 use swarm_types::fork::Fork;
 use swarm_types::labels::Kind;
+use swarm_types::route::{ALLOW_LABEL, BASIC_AUTH_LABEL, LABEL, PORT_LABEL};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{Change, Object, Role, TaskId};
@@ -207,4 +208,39 @@ fn later_stack_of_the_same_name_gets_no_object_of_the_fork() {
             assert_verdict(world.write(&caller, &[create(later)]), expected, &index.to_string());
         }
     }
+}
+
+fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+    spec.annotations.labels.insert(key.to_owned(), value.to_owned());
+}
+
+#[test]
+fn deployer_keeps_or_drops_the_route_of_a_fork_and_changes_nothing_in_it() {
+    let mut routed = web();
+    label(&mut routed, LABEL, "a.shop.internal");
+    label(&mut routed, ALLOW_LABEL, "10.0.0.1");
+    label(&mut routed, BASIC_AUTH_LABEL, "shop_loose");
+    let mut world = World::new();
+    assert_verdict(world.write(&both(), &[create(routed.clone())]), "in a fork", "a new service");
+    world.apply(&[create(routed.clone())]);
+    swarm_types::labels::derive(&mut routed);
+    let cases: [(Edit, &str); 7] = [
+        (|it| container(it).env.clear(), ""),
+        (|it| it.annotations.labels.retain(|key, _| !key.starts_with(LABEL)), ""),
+        (|it| label(it, LABEL, "b.shop.internal"), "in a fork"),
+        (|it| label(it, LABEL, "a.shop.internal, a.shop.internal/open"), "in a fork"),
+        (|it| label(it, PORT_LABEL, "5432"), "in a fork"),
+        (|it| label(it, ALLOW_LABEL, "10.0.0.0/8"), "in a fork"),
+        (|it| drop(it.annotations.labels.remove(BASIC_AUTH_LABEL)), "in a fork"),
+    ];
+
+    for (index, (edit, expected)) in cases.into_iter().enumerate() {
+        let verdict = world.write(&both(), &[world.update(WEB, edit)]);
+        assert_verdict(verdict, expected, &index.to_string());
+    }
+    // An admin has taken the route away.
+    let present = web();
+    let specs = &[(Some(&present), &routed)];
+    let rollback = Action::Restore { before: &world.0, after: &world.0, specs };
+    assert_verdict(authorize(&both(), rollback), "in a fork", "a rollback");
 }

@@ -140,6 +140,7 @@ fn stack(
         external_volumes,
         images_from,
         data_from: _,
+        fork_routes: _,
         provenance,
     } = stack;
     if name.is_empty() {

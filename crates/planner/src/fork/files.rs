@@ -23,7 +23,7 @@ use swarm_types::volume_names::{PLACEHOLDER, SLOT};
 
 use super::names::Names;
 use super::refusal::ForkRefusal;
-use super::{copies, current, payloads};
+use super::{copies, current, payloads, routes};
 use crate::facts::isolation::may_name;
 use crate::facts::mounts::is_unmanaged;
 use crate::volumes::history::stack_revision;
@@ -54,6 +54,9 @@ pub(crate) fn rewrite_stack(
     let requested = stack.data_from.as_ref().map(|it| &it.fork);
     // The first deploy asks for the fork with `--data-from`. Later deploys find it in the state.
     let Some(fork) = requested.or_else(|| view.fork_of(&stack.name)).cloned() else {
+        if stack.fork_routes.is_some() {
+            return Err(ForkRefusal::RouteOutsideFork { stack: stack.name.clone() });
+        }
         for service in &stack.services {
             refuse_fork_label(&service.spec)?;
         }
@@ -63,6 +66,9 @@ pub(crate) fn rewrite_stack(
     let mut rewrite = Rewrite::new(view, &name, &fork);
     if let Some(request) = &stack.data_from {
         rewrite.volumes = copies::check(view, &name, request)?;
+    }
+    if let Some(request) = &stack.fork_routes {
+        routes::check(view, stack, &fork, request)?;
     }
     rewrite.external_volumes = std::mem::take(&mut stack.external_volumes);
     for network in &mut stack.networks {
@@ -76,7 +82,12 @@ pub(crate) fn rewrite_stack(
         }
     }
     for service in &mut stack.services {
-        rewrite.service(&mut service.spec)?;
+        let files = &service.spec.annotations;
+        let route = match &stack.fork_routes {
+            Some(request) => routes::requested(request, files),
+            None => routes::stored(view, &name, &files.name),
+        };
+        rewrite.service(&mut service.spec, route)?;
     }
     rewrite.warnings.extend(payloads::rewrite(view, caller, rewrite.names, stack));
     Ok(rewrite.warnings)
@@ -93,7 +104,8 @@ pub(crate) fn rewrite_service(
         return Ok(Notices::default());
     };
     let mut rewrite = Rewrite::new(view, &stack, fork);
-    rewrite.service(spec)?;
+    let route = routes::stored(view, &stack, &spec.annotations.name);
+    rewrite.service(spec, route)?;
     Ok(rewrite.warnings)
 }
 
@@ -156,11 +168,24 @@ impl<'a> Rewrite<'a> {
     }
 
     /// Marks a service as part of the fork, drops the ports and names that the source has, and makes it mount
-    /// the fork's volumes.
-    fn service(&mut self, spec: &mut ServiceSpec) -> Result<(), ForkRefusal> {
+    /// the fork's volumes. `route` has the labels of its own routes, which replace those in the spec.
+    fn service(
+        &mut self,
+        spec: &mut ServiceSpec,
+        route: BTreeMap<String, String>,
+    ) -> Result<(), ForkRefusal> {
         let name = &spec.annotations.name;
         let labels = &mut spec.annotations.labels;
-        if !spec.endpoint.ports.is_empty() || labels.contains_key(route::LABEL) {
+        if let Some(addresses) = route.get(route::LABEL) {
+            if routes::among(labels) != route || !spec.endpoint.ports.is_empty() {
+                self.warnings.push(Notice::about(name, |name| {
+                    format!(
+                        "service {name} is served only at {addresses}: in a fork, only `swarm up \
+                         --route` and `--no-route` change that"
+                    )
+                }));
+            }
+        } else if !spec.endpoint.ports.is_empty() || labels.contains_key(route::LABEL) {
             self.warnings.push(Notice::about(name, |name| {
                 format!(
                     "a fork has no published ports or routes: use `swarm port-forward {name} PORT`"
@@ -175,6 +200,7 @@ impl<'a> Rewrite<'a> {
         let name_in_source = self.names.in_source(name);
         spec.endpoint.ports.clear();
         labels.retain(|key, _| !claims_name(key));
+        labels.extend(route);
         self.fork.mark(labels);
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
         container.labels.retain(|key, _| !claims_name(key));

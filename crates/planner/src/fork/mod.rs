@@ -2,6 +2,7 @@
 //!
 //! A user deploys production's files unchanged. So admission first rewrites every spec of a fork: [`files`]
 //! leaves out what only the source may have, and [`names`] and [`payloads`] give the fork its own objects.
+//! Its only [`routes`] are those that an admin has asked for.
 //! [`check_service`] then refuses what still leads out of the fork, or into it. [`copies`] creates the volumes,
 //! from saved states or from the source's [`current`] data.
 
@@ -11,6 +12,7 @@ pub(crate) mod files;
 pub(crate) mod names;
 mod payloads;
 pub(crate) mod refusal;
+mod routes;
 
 use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceSpec;

@@ -87,6 +87,61 @@ pub enum ForkRefusal {
         /// The name of the other one.
         other: String,
     },
+    /// An ordinary stack asks for the routes of a fork.
+    #[error(
+        "stack {stack:.255} is not a fork: leave out --route and --no-route, and set its routes \
+         with the label swarm.https"
+    )]
+    RouteOutsideFork {
+        /// The stack's name.
+        stack: String,
+    },
+    /// The fork of a rehearsal would get a route.
+    #[error("stack {stack:.255} is for rehearsals, which get no routes: choose another name")]
+    RouteOfRehearsal {
+        /// The stack's name.
+        stack: String,
+    },
+    /// The deploy lacks a service whose route it would set or take away.
+    #[error(
+        "cannot change the route of service {service:.255}, which is not part of this deploy: \
+         check its name, and deploy all services"
+    )]
+    RouteOfOtherService {
+        /// The service's name.
+        service: String,
+    },
+    /// The routes of one service name different ports.
+    #[error("the routes of service {service:.255} have different ports: use one port for all")]
+    RoutePorts {
+        /// The service's name.
+        service: String,
+    },
+    /// Anybody could use the route.
+    #[error(
+        "a fork's route shows its source's data: add --route-login SECRET, or --route-allow with \
+         your own addresses"
+    )]
+    OpenRoute,
+    /// Deployers could replace the users of the route.
+    #[error(
+        "secret {secret:.255} belongs to stack {stack}, whose deployers could change the login: \
+         use a secret without a stack, from `swarm secret create`"
+    )]
+    LoginOfStack {
+        /// The secret's name.
+        secret: String,
+        /// The name of its stack.
+        stack: String,
+    },
+    /// Another stack serves the host name by a wildcard.
+    #[error("host name {host} is in use by the wildcard of service {service}: use another name")]
+    HostBelowWildcard {
+        /// The host name.
+        host: String,
+        /// The name of the service with the wildcard.
+        service: String,
+    },
     /// A fork's service could reach the outside.
     #[error("{breach}: remove that setting in an override file, or leave this service out")]
     WayOut {

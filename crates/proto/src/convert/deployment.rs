@@ -1,6 +1,6 @@
 //! Stacks and their deployments.
 
-use swarm_types::fork::ForkRequest;
+use swarm_types::fork::{ForkRequest, ForkRoute, ForkRoutes};
 use swarm_types::object::deployment::{
     DataEffect, DataEffectKind, DeployAction, DeployedService, Deployment, DeploymentFailure,
     DeploymentState, DeploymentStatus, DeploymentView, PlannedObject, ReleaseStage, RolloutState,
@@ -126,11 +126,14 @@ mirror!(StackSpec {
     external_volumes: same,
     images_from: same,
     data_from: maybe,
+    fork_routes: maybe,
     provenance: filled,
 });
 mirror!(ForkRequest { fork: need, states: list, revision: maybe } as {
     taken_at_ns = taken_at: time
 });
+mirror!(ForkRoutes { routes: list, login: same, allow: same });
+mirror!(ForkRoute { service: same, address: same, port: maybe_port });
 mirror!(StackNetwork { id: id, spec: need, is_external: same });
 mirror!(StackServiceSpec {
     spec: need,

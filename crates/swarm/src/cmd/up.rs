@@ -33,7 +33,7 @@ use self::compose_flags::Pull;
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
-use super::stack::{self, ForkArgs, Images, OnFailure, PlanArgs, RehearsalArgs};
+use super::stack::{self, ForkArgs, ForkRouteArgs, Images, OnFailure, PlanArgs, RehearsalArgs};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Event, Printer};
 
@@ -93,6 +93,8 @@ pub(crate) struct Up {
     rehearsal: RehearsalArgs,
     #[command(flatten)]
     fork: ForkArgs,
+    #[command(flatten)]
+    fork_routes: ForkRouteArgs,
     /// What `fork` has chosen.
     #[arg(skip)]
     fork_request: Option<ForkRequest>,
@@ -201,11 +203,12 @@ fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
 }
 
 impl Up {
-    /// Adds `--images-from`, `--data-from` and `--move-without-data` to a request. A service is named as in the files, or
-    /// with its stack.
+    /// Adds `--images-from`, `--data-from`, `--route` and `--move-without-data` to a request. A service is named as in
+    /// the files, or with its stack.
     fn complete(&self, mut stack: StackSpec) -> anyhow::Result<StackSpec> {
         stack.images_from = self.builds.images_from.clone().unwrap_or_default();
         stack.data_from.clone_from(&self.fork_request);
+        stack.fork_routes = self.fork_routes.request(&stack);
         for (name, node) in &self.move_without_data {
             let names = [name.clone(), format!("{}_{name}", stack.name)];
             let service =

@@ -200,7 +200,7 @@ pub const LABELS: &[Label] = &[
         },
     },
     Label {
-        key: "swarm.https.allow",
+        key: route::ALLOW_LABEL,
         kinds: &[Service],
         value: "a list of up to 200 addresses or ranges, such as 192.0.2.0/24",
         field: "route_options.allow",

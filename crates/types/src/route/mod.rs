@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 
 pub use self::host_name::{HostName, InvalidHostName};
 pub use self::options::{
-    BASIC_AUTH_LABEL, FORWARD_AUTH_LABEL, ForwardAuth, RESPONSE_TIMEOUT_LABEL, RouteOptions,
+    ALLOW_LABEL, BASIC_AUTH_LABEL, FORWARD_AUTH_LABEL, ForwardAuth, RESPONSE_TIMEOUT_LABEL,
+    RouteOptions,
 };
 pub use self::router_name::{router_name, router_prefix};
 use crate::fault::RouteFault;

@@ -10,6 +10,8 @@ use ipnetwork::IpNetwork;
 use super::{is_path, items};
 use crate::names::is_compose_name;
 
+/// Label of a service: the client addresses and ranges that get an answer.
+pub const ALLOW_LABEL: &str = "swarm.https.allow";
 /// Label of a service: the name of the secret with its users.
 pub const BASIC_AUTH_LABEL: &str = "swarm.https.basic-auth";
 /// Label of a service: `SERVICE` or `SERVICE/PATH`, which authorizes each request.

@@ -6,7 +6,7 @@ use super::network::NetworkSpec;
 use super::secret::{ConfigSpec, SecretSpec};
 use super::service::{FailureAction, ServiceSpec};
 use super::task::Platform;
-use crate::fork::ForkRequest;
+use crate::fork::{ForkRequest, ForkRoutes};
 use crate::provenance::Provenance;
 use crate::{NetworkId, NodeId, defaults};
 
@@ -48,6 +48,8 @@ pub struct StackSpec {
     pub images_from: String,
     /// Makes a new stack a fork.
     pub data_from: Option<ForkRequest>,
+    /// Replaces the routes of a fork. Only an admin may add one.
+    pub fork_routes: Option<ForkRoutes>,
     /// The commit of the files, and the author's message.
     pub provenance: Provenance,
 }

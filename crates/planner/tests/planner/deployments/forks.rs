@@ -20,11 +20,11 @@ use super::builds::{assert_build, built};
 use super::instances::project;
 use super::*;
 
-fn files(stack: &str) -> StackSpec {
+pub(super) fn files(stack: &str) -> StackSpec {
     project(stack, "db:1", "STACK_data")
 }
 
-fn running(source: &StackSpec) -> Rig {
+pub(super) fn running(source: &StackSpec) -> Rig {
     let mut rig = Rig::with_disk();
     rig.world.found_as(Default::default());
     assert_eq!(rig.deploy(source), DeploymentState::Completed);
@@ -32,7 +32,7 @@ fn running(source: &StackSpec) -> Rig {
 }
 
 /// Adds the request to copy all volumes as of now.
-fn forking(rig: &Rig, files: StackSpec) -> StackSpec {
+pub(super) fn forking(rig: &Rig, files: StackSpec) -> StackSpec {
     let view = rig.world.view();
     let states = view.volumes().map(|it| RestoreSource {
         taken_at: None,
@@ -78,12 +78,12 @@ fn report(rig: &mut Rig, volume: &str, report: &JobReport) {
     rig.world.change_all(decision.changes);
 }
 
-fn edited(mut stack: StackSpec, edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
+pub(super) fn edited(mut stack: StackSpec, edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
     edit(&mut stack.services[0].spec);
     stack
 }
 
-fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+pub(super) fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
     spec.annotations.labels.insert(key.to_owned(), value.to_owned());
 }
 
@@ -103,7 +103,7 @@ fn with_network(stack: StackSpec, id: NetworkId) -> StackSpec {
 }
 
 #[track_caller]
-fn assert_refused(plan: Result<DeployPlan, Rejection>, text: &str) {
+pub(super) fn assert_refused(plan: Result<DeployPlan, Rejection>, text: &str) {
     let refusal = plan.expect_err(text).to_string();
     assert!(refusal.contains(text), "{refusal}");
 }

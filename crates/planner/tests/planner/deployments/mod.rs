@@ -11,6 +11,7 @@ mod disk;
 mod external_volumes;
 mod failures;
 mod folders;
+mod fork_routes;
 mod forks;
 mod granted;
 mod image_metadata;

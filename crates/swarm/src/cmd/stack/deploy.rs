@@ -16,6 +16,7 @@ use swarm_types::text::format_duration;
 use super::diff::{dry_run_result, preview};
 use super::follow::{await_routes, follow};
 use super::fork::ForkArgs;
+use super::fork_routes::ForkRouteArgs;
 use super::input::{Files, Images, prepare};
 use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
@@ -60,6 +61,8 @@ pub(crate) struct Deploy {
     rehearsal: RehearsalArgs,
     #[command(flatten)]
     fork: ForkArgs,
+    #[command(flatten)]
+    fork_routes: ForkRouteArgs,
 }
 
 /// Flags that say when a deployment fails, and what happens then.
@@ -106,6 +109,7 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     binds::check_stack(client, &stack, &args.files.files)?;
     let mut stack = prepare(stack, &args.images, client, out).await?;
     stack.provenance = args.message.provenance(&files::folder(&args.files.files)?, out).await;
+    stack.fork_routes = args.fork_routes.request(&stack);
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
     let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
     stack.data_from = args.fork.request(&stack.name, &specs, client, out).await?;
