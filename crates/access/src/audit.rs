@@ -9,6 +9,7 @@ mod names;
 use prost::Message;
 use swarm_proto::{field, v1};
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::node::{Availability, NodeRole};
 
 pub(crate) use containers::{
@@ -37,13 +38,29 @@ pub struct Subject {
     pub object: String,
     /// For example a path, a signal, or the name of a program.
     pub detail: String,
+    /// The source of the fork that the object is part of; empty for other objects.
+    pub fork_source: String,
     /// Whether this request needs no entry unless it is refused.
     pub is_harmless: bool,
 }
 
 impl Subject {
     pub(crate) const fn new(object: String) -> Self {
-        Self { object, detail: String::new(), is_harmless: false }
+        Self { object, detail: String::new(), fork_source: String::new(), is_harmless: false }
+    }
+
+    /// The detail of the entry, which first names the source of a fork.
+    #[must_use]
+    pub fn full_detail(&self) -> String {
+        match (self.fork_source.as_str(), self.detail.as_str()) {
+            ("", detail) => detail.to_owned(),
+            (source, "") => format!("fork of {source}"),
+            (source, detail) => format!("fork of {source}, {detail}"),
+        }
+    }
+
+    fn in_fork_of(self, source: &str) -> Self {
+        Self { fork_source: source.to_owned(), ..self }
     }
 
     fn harmless(self) -> Self {
@@ -81,8 +98,27 @@ pub(crate) fn flag(is_set: bool, name: &str) -> Subject {
     Subject::default().with(if is_set { name } else { "" })
 }
 
-pub(crate) fn deploy(stack: String, is_dry_run: bool) -> Subject {
-    Subject { object: stack, ..flag(is_dry_run, "dry run") }
+pub(crate) fn stack_change(names: &Names<'_>, stack: String, is_dry_run: bool) -> Subject {
+    names.stack(stack).with(if is_dry_run { "dry run" } else { "" })
+}
+
+/// Also says that the deploy creates a fork, or changes its routes.
+pub(crate) fn deploy(names: &Names<'_>, bytes: &[u8]) -> Subject {
+    of(bytes, |request: v1::DeployStackRequest| {
+        let stack = request.stack.unwrap_or_default();
+        let mut subject = names.stack(stack.name);
+        if let Some(fork) = stack.data_from.and_then(|it| it.fork) {
+            subject = subject.in_fork_of(&fork.source);
+        }
+        let mut details = Vec::new();
+        if let Some(requested) = stack.fork_routes {
+            details.push(if requested.routes.is_empty() { "no route" } else { "new route" });
+        }
+        if request.dry_run {
+            details.push("dry run");
+        }
+        subject.with(details.join(", "))
+    })
 }
 
 pub(crate) fn token(role: i32) -> Subject {
@@ -99,7 +135,11 @@ pub(crate) fn create_service(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::CreateServiceRequest| {
         let v1::ServiceSpec { annotations, task, .. } = request.spec.unwrap_or_default();
         let like = request.like.map(|it| format!(", like {}", names.service(&it).object));
-        spec(annotations).with(containers::describe(names, task) + &like.unwrap_or_default())
+        let stack = annotations.as_ref().and_then(|it| it.labels.get(NAMESPACE_LABEL));
+        let source = names.stack(stack.cloned().unwrap_or_default()).fork_source;
+        spec(annotations)
+            .in_fork_of(&source)
+            .with(containers::describe(names, task) + &like.unwrap_or_default())
     })
 }
 
@@ -113,7 +153,7 @@ pub(crate) fn update_node(names: &Names<'_>, bytes: &[u8]) -> Subject {
     })
 }
 
-pub(crate) fn volume_operation(_: &Names<'_>, bytes: &[u8]) -> Subject {
+pub(crate) fn volume_operation(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::StartVolumeOperationRequest| {
         let detail = match field::word(request.kind, "kind") {
             Ok(OperationKind::RestoreAs) => format!("restore as {}", request.new_volume),
@@ -121,8 +161,11 @@ pub(crate) fn volume_operation(_: &Names<'_>, bytes: &[u8]) -> Subject {
             Err(_) => String::new(),
         };
         let detail = if request.dry_run { format!("{detail}, dry run") } else { detail };
-        let object = if request.volume.is_empty() { request.stack } else { request.volume };
-        Subject::new(object).with(detail)
+        if request.volume.is_empty() {
+            names.stack(request.stack).with(detail)
+        } else {
+            names.named_volume(request.volume).with(detail)
+        }
     })
 }
 

@@ -44,9 +44,7 @@ pub static CALLS: &[Call] = &[
             list(cx, &mut it.services, answers::listed_service)
         })),
     Call::new("Control/DeployStack", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::DeployStackRequest| {
-            audit::deploy(it.stack.unwrap_or_default().name, it.dry_run)
-        }))
+        .audit(audit::deploy)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::DeployStackRequest| {
             requests::deploy(cx, it)
         }))
@@ -54,7 +52,7 @@ pub static CALLS: &[Call] = &[
             one(cx, &mut it.deployment, answers::deployment)
         })),
     Call::new("Control/RollbackStack", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::RollbackStackRequest| audit::deploy(it.stack, it.dry_run)))
+        .audit(|names, bytes| of(bytes, |it: v1::RollbackStackRequest| audit::stack_change(names, it.stack, it.dry_run)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RollbackStackRequest| {
             cx.authorize(Change(&it.stack))
         }))
@@ -64,12 +62,12 @@ pub static CALLS: &[Call] = &[
     // The manager leaves out the volumes and deployments that the caller may not read.
     Call::new("Control/ChooseStates", Deployer).unlogged(),
     Call::new("Control/RestoreStack", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::RestoreStackRequest| audit::deploy(it.stack, it.dry_run)))
+        .audit(|names, bytes| of(bytes, |it: v1::RestoreStackRequest| audit::stack_change(names, it.stack, it.dry_run)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RestoreStackRequest| {
             cx.authorize(Change(&it.stack))
         })),
     Call::new("Control/ForgetDeployments", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::ForgetDeploymentsRequest| Subject::new(it.stack)))
+        .audit(|names, bytes| of(bytes, |it: v1::ForgetDeploymentsRequest| names.stack(it.stack)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ForgetDeploymentsRequest| {
             cx.authorize(Change(&it.stack))
         })),
@@ -92,17 +90,17 @@ pub static CALLS: &[Call] = &[
             it.rehearsals.retain(|rehearsal| cx.reads(&rehearsal.stack))
         })),
     Call::new("Control/RemoveStackServices", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::RemoveStackServicesRequest| Subject::new(it.stack)))
+        .audit(|names, bytes| of(bytes, |it: v1::RemoveStackServicesRequest| names.stack(it.stack)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveStackServicesRequest| {
             cx.authorize(Change(&it.stack))
         })),
     Call::new("Control/StopStack", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::StackRunStateRequest| Subject::new(it.stack)))
+        .audit(|names, bytes| of(bytes, |it: v1::StackRunStateRequest| names.stack(it.stack)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::StackRunStateRequest| {
             cx.authorize(Change(&it.stack))
         })),
     Call::new("Control/StartStack", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::StackRunStateRequest| Subject::new(it.stack)))
+        .audit(|names, bytes| of(bytes, |it: v1::StackRunStateRequest| names.stack(it.stack)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::StackRunStateRequest| {
             cx.authorize(Change(&it.stack))
         })),
@@ -281,7 +279,7 @@ pub static CALLS: &[Call] = &[
             requests::remove_volume(cx, it)
         })),
     Call::new("Volumes/Remove", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::RemoveLocalVolumeRequest| Subject::new(it.name)))
+        .audit(|names, bytes| of(bytes, |it: v1::RemoveLocalVolumeRequest| names.named_volume(it.name)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveLocalVolumeRequest| {
             requests::remove_copy(cx, &it.name, None)
         })),

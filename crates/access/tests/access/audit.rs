@@ -17,7 +17,7 @@ fn describe(name: &str, encoded: &[u8]) -> Subject {
 }
 
 fn subject(object: &str, detail: &str) -> Subject {
-    Subject { object: object.to_owned(), detail: detail.to_owned(), is_harmless: false }
+    Subject { object: object.to_owned(), detail: detail.to_owned(), ..Subject::default() }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use swarm_access::{Action, Caller, Context, authorize, call};
+use swarm_access::{Action, Audit, Caller, Context, Names, authorize, call};
 use swarm_proto::records::encode_object;
 use swarm_proto::{field, v1};
 use swarm_types::fork::Fork;
@@ -243,4 +243,33 @@ fn deployer_keeps_or_drops_the_route_of_a_fork_and_changes_nothing_in_it() {
     let specs = &[(Some(&present), &routed)];
     let rollback = Action::Restore { before: &world.0, after: &world.0, specs };
     assert_verdict(authorize(&both(), rollback), "in a fork", "a rollback");
+}
+
+#[test]
+fn audit_log_names_the_source_of_a_fork() {
+    let world = with_fork();
+    let names = Names { state: Some(&world.0), local_container: &|_| None };
+    let stop = |stack: &str| {
+        v1::StackRunStateRequest { stack: stack.to_owned(), ..Default::default() }.encode_to_vec()
+    };
+    let fork = v1::Fork { source: "shop".to_owned(), allows_outbound: false };
+    let data_from = Some(v1::ForkRequest { fork: Some(fork), ..Default::default() });
+    let stack = Some(v1::StackSpec { name: "new".to_owned(), data_from, ..Default::default() });
+    let deploy = v1::DeployStackRequest { stack, dry_run: true, ..Default::default() };
+    let export = v1::ExportVolumeRequest { name: DATA.to_owned(), ..Default::default() };
+    let read = v1::ReadFilesRequest { container: field::put_id(world.task(WEB).id), path: None };
+
+    for (name, message, expected) in [
+        ("Control/DeployStack", deploy.encode_to_vec(), "fork of shop, dry run"),
+        ("Control/StopStack", stop(FORK), "fork of shop"),
+        ("Control/StopStack", stop("shop"), ""),
+        ("Tasks/ExportVolume", export.encode_to_vec(), "fork of shop"),
+        ("Files/Read", read.encode_to_vec(), "fork of shop, /"),
+    ] {
+        let Audit::Described(describe) = call(&format!("/swarm.v1.{name}")).audit else {
+            panic!("{name} names no object");
+        };
+
+        assert_eq!(describe(&names, &message).full_detail(), expected, "{name}");
+    }
 }

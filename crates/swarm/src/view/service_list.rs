@@ -21,6 +21,7 @@ static KIND: ListKind = ListKind {
         ("Ports", "PORTS"),
         ("LastRun", "LAST RUN"),
         ("NextRun", "NEXT RUN"),
+        ("ForkOf", "FORK OF"),
     ],
     raw: &[
         ("id", "{{.ID}}"),
@@ -45,6 +46,7 @@ pub(crate) fn list(mut services: Vec<ServiceRow>) -> List {
     services.sort_by(|a, b| natural_cmp(name(a), name(b)));
     let has_jobs = services.iter().any(|row| row.service.job.is_some());
     List::new(if has_jobs { &WITH_JOBS } else { &KIND }, services.iter().map(row).collect())
+        .with_optional_columns(&["ForkOf"], "")
 }
 
 fn row(row: &ServiceRow) -> Row {
@@ -59,6 +61,7 @@ fn row(row: &ServiceRow) -> Row {
         ("Ports", ports::of_service(&row.service.endpoint.ports)),
         ("LastRun", schedule::last_run(&row.service, Timestamp::now()).unwrap_or_default()),
         ("NextRun", schedule::next_run(&row.service, Timestamp::now()).unwrap_or_default()),
+        ("ForkOf", spec.annotations.fork_source().to_owned()),
     ])
     .in_tables("Image", with_outdated(image, row))
 }

@@ -145,3 +145,11 @@ pub(super) fn short_digests(text: &str) -> String {
     }
     short
 }
+
+/// Marks a part of a fork; nothing for an empty `source`.
+pub(super) fn fork_badge(source: &str) -> Markup {
+    if source.is_empty() {
+        return Markup::default();
+    }
+    html! { " " (badge(Tone::Neutral, &format!("fork of {source}"))) }
+}

@@ -118,9 +118,10 @@ pub(super) fn logs(scene: &Scene<'_>, name: &str) -> Option<Page> {
 }
 
 fn frame(scene: &Scene<'_>, row: &ServiceRow, body: Markup) -> Page {
+    let fork_source = row.service.spec.annotations.fork_source();
     Page {
         parents: stacks::parents(stack(row)),
-        badge: state(scene.cluster, row),
+        badge: html! { (state(scene.cluster, row)) (parts::fork_badge(fork_source)) },
         controls: actions::buttons(scene.visitor, Target::Service(row)),
         source: Some(Source::Service(name(row).to_owned())),
         ..Page::new(name(row), body)

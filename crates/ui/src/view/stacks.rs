@@ -6,7 +6,7 @@ use swarm_types::object::deployment::DeploymentView;
 use swarm_types::route::RouteStatus;
 
 use super::layout::Page;
-use super::parts::{Tone, badge, card, counted, empty, fact, more, time};
+use super::parts::{Tone, badge, card, counted, empty, fact, fork_badge, more, time};
 use super::{
     Scene, failures, forecast, outages, problems, routes, services, tasks, timeline, volumes,
 };
@@ -28,7 +28,7 @@ pub(super) fn cards(scene: &Scene<'_>, max_stacks: usize, max_services: usize) -
                     @if name.is_empty() {
                         h2 { "Services without a stack" }
                     } @else {
-                        h2 { a href=(Address::Stack(name.to_owned())) { (name) } }
+                        h2 { a href=(Address::Stack(name.to_owned())) { (name) } (fork_badge(fork_source(scene, name))) }
                     }
                     @if let Some(it) = newest(scene, name) {
                         a.dim href=(Address::Deployment(name.to_owned(), it.revision)) {
@@ -50,6 +50,14 @@ pub(super) fn cards(scene: &Scene<'_>, max_stacks: usize, max_services: usize) -
 
 fn newest<'a>(scene: &Scene<'a>, name: &str) -> Option<&'a DeploymentView> {
     scene.cluster.deployments.iter().find(|it| it.stack == name)
+}
+
+/// Empty for an ordinary stack. A stack without services is known only by its last deployment.
+fn fork_source<'a>(scene: &Scene<'a>, name: &str) -> &'a str {
+    match services_of(scene, name).first() {
+        Some(row) => row.service.spec.annotations.fork_source(),
+        None => newest(scene, name).map_or("", |it| &it.fork_source),
+    }
 }
 
 fn services_of<'a>(scene: &Scene<'a>, name: &str) -> &'a [ServiceRow] {
@@ -104,7 +112,7 @@ fn frame(scene: &Scene<'_>, name: &str, body: Markup) -> Option<Page> {
     let buttons = actions::buttons(scene.visitor, Target::Stack(name));
     Some(Page {
         parents: parents(""),
-        badge,
+        badge: html! { (badge) (fork_badge(fork_source(scene, name))) },
         controls: if is_first { Markup::default() } else { buttons },
         source: Some(Source::Stack(name.to_owned())),
         ..Page::new(name, body)

@@ -40,7 +40,10 @@ pub(super) fn table(scene: &Scene<'_>, volumes: &[&ClusterVolume]) -> Markup {
         @for listed in volumes {
             @let volume = &listed.volume;
             tr data-name=(volume.name()) {
-                td.text { a href=(Address::Volume(volume.name().to_owned())) { (parts::short_digests(volume.name())) } }
+                td.text {
+                    a href=(Address::Volume(volume.name().to_owned())) { (parts::short_digests(volume.name())) }
+                    (parts::fork_badge(volume.annotations.fork_source()))
+                }
                 td { (state(scene.cluster, listed)) }
                 td data-label="on" { (place(scene.cluster, listed)) }
                 td.text data-label="used by" { (services(listed)) }

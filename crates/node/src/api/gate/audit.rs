@@ -65,7 +65,7 @@ impl Gate {
             Err(status) => return (record(), Err(status)),
         };
         let subject = self.describe(describe, &opened.message);
-        let record = record().object(&subject.object).detail(&subject.detail);
+        let record = record().object(&subject.object).detail(&subject.full_detail());
         let record = if subject.is_harmless { record.only_if_refused() } else { record };
         (record, Ok(opened.close()))
     }

@@ -7,7 +7,12 @@ use crate::output::{List, ListKind, Printer, Row};
 
 static KIND: ListKind = ListKind {
     table: "{{.Name}}\t{{.Services}}",
-    headers: &[("Name", "NAME"), ("Services", "SERVICES"), ("State", "STATE")],
+    headers: &[
+        ("Name", "NAME"),
+        ("Services", "SERVICES"),
+        ("State", "STATE"),
+        ("ForkOf", "FORK OF"),
+    ],
     raw: &[("name", "{{.Name}}"), ("services", "{{.Services}}")],
     quiet: "{{.Name}}",
     config_key: "stacksFormat",
@@ -25,7 +30,14 @@ pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()
     let has_stopped = stacks.iter().flat_map(|(_, rows)| rows).any(|row| row.service.is_stopped());
     let rows = stacks.into_iter().map(|(name, services)| {
         let state = stack_state(&services).to_owned();
-        Row::new([("Name", name), ("Services", services.len().to_string()), ("State", state)])
+        let source = services.first().map_or("", |row| row.service.spec.annotations.fork_source());
+        Row::new([
+            ("Name", name),
+            ("Services", services.len().to_string()),
+            ("State", state),
+            ("ForkOf", source.to_owned()),
+        ])
     });
-    out.list(&List::new(if has_stopped { &WITH_STATE } else { &KIND }, rows.collect()))
+    let list = List::new(if has_stopped { &WITH_STATE } else { &KIND }, rows.collect());
+    out.list(&list.with_optional_columns(&["ForkOf"], ""))
 }

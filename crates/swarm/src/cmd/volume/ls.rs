@@ -41,6 +41,7 @@ const LOCAL: ListKind = ListKind {
         ("Pool", "POOL"),
         ("Progress", "PROGRESS"),
         ("Left", "LEFT"),
+        ("ForkOf", "FORK OF"),
         ("Links", "LINKS"),
         ("Labels", "LABELS"),
     ],
@@ -53,14 +54,15 @@ const CLUSTER: ListKind = ListKind {
     ..LOCAL
 };
 /// Columns that appear only if a volume has a value for them.
-const OPTIONAL: &[&str] = &["History", "Standby", "Pool", "Progress", "Left"];
+const OPTIONAL: &[&str] = &["History", "Standby", "Pool", "Progress", "Left", "ForkOf"];
 const BLANK: &str = "-";
 
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "HISTORY is how long snapshots are kept; `swarm volume snapshots` lists them.
 STANDBY is the age of the standby copy. POOL is the use of the node's whole pool, out of the size
-to which it can grow. PROGRESS shows a running operation. These columns appear only when needed.
+to which it can grow. PROGRESS shows a running operation. FORK OF is the source of a fork's data.
+These columns appear only when needed.
 
 Examples:
   swarm volume ls
@@ -95,6 +97,8 @@ struct Entry {
     progress: Option<String>,
     /// Why and when an old copy was left; `None` for other volumes.
     left: Option<String>,
+    /// The source of the fork that has or had the volume.
+    fork_of: Option<String>,
 }
 
 /// The volumes of the nodes that have answered.
@@ -186,7 +190,12 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         pool: tracked.pool(&cluster.nodes).map(pool_use),
         progress: progress(tracked),
         left: None,
+        fork_of: fork_of(tracked),
     }
+}
+
+fn fork_of(tracked: &ClusterVolume) -> Option<String> {
+    tracked.volume.annotations.fields.fork.as_ref().map(|fork| fork.source.clone())
 }
 
 fn backup_age(volume: &Volume, now: Timestamp) -> Option<String> {
@@ -231,6 +240,7 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
     let owner = cluster.volumes.iter().find(|it| it.has_left(node, &volume.name, volume.mark));
     Entry {
         left: owner.map(|it| it.volume.why_left(&volume.name, volume.mark)),
+        fork_of: owner.or(tracked).and_then(fork_of),
         pool: cluster.node(node).and_then(|it| pool_of(it, &volume.name)).map(pool_use),
         volume,
         scope: tracked.map_or("local", |it| it.volume.scope.as_str()),
@@ -268,6 +278,7 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
             ("Pool", cell(entry.pool)),
             ("Progress", cell(entry.progress)),
             ("Left", cell(entry.left)),
+            ("ForkOf", cell(entry.fork_of)),
             ("Links", volume.containers.to_string()),
         ]);
         row.labels(&volume.labels)
