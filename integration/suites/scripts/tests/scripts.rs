@@ -214,6 +214,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
+    fn rehearsals() {
+        exec("integration/suites/rehearsals/test", &[]);
+    }
+
+    #[test]
     #[ignore = "needs root and micromamba"]
     fn servers() {
         exec("integration/suites/servers/test", &[]);
