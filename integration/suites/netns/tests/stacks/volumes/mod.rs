@@ -11,6 +11,7 @@ mod moves;
 mod pauses;
 mod placement;
 mod pool_faults;
+mod rehearsals;
 mod rescue;
 mod restarts;
 mod restore_points;
