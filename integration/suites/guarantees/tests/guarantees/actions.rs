@@ -116,6 +116,10 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "crash {service}",
     "set {service} attempts={1|3}; {deploy}; crash {service}; crash {service}",
     "deployer {swarm|docker} service {rm|rollback --detach|update --detach --force} {other-stack}_db",
+    // Rehearsals. They wait for each other, which may take longer than a command of the judge.
+    "{by-swarm}set {service} value={n}; {deploy} --rehearse --dry-run --timeout 90s; {deploy}",
+    "{by-swarm}set {service} mode={crash|crash-after-write|drop-rows}; {deploy} --rehearse --dry-run --timeout 90s; UNDO",
+    "interrupt=40000ms swarm volume backup {volume}; interrupt=90000ms swarm stack backup --verify STACK",
     // The registry.
     "set {service} registry={public|private}; {deploy}; move-tag {service}; set {service} value={n}; {deploy}; crash {service}",
     "move-tag {pulled}; {by-up}{deploy} --pull always; swarm stack rollback --progress-deadline 20s STACK",
@@ -172,6 +176,8 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; ALL: swarm stack stop STACK; swarm {image|network|volume} prune --force; {kill-all|shutdown|drain} {node}; heal",
     "heal; ALL: fill {with-data} 64 {1|20|20}; WORK; heal; await-space; ALL: free {with-data}",
     "WORK; swarm node lead {node}",
+    "WORK; ALL: {by-swarm}set {service} value={n}; ALL: {by-swarm}interrupt={1000|3000|6000}ms {deploy} --rehearse --dry-run; {kill-daemon|kill-containerd|kill-all|shutdown} {node}; heal",
+    "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; ALL: interrupt={1000|3000|6000}ms swarm stack backup --verify STACK; {kill-daemon|kill-all|partition|drain} {spare-node}; WORK ONCE; heal",
     "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",
     "WORK; heal; swarm backup",
     "WORK; ALL: {on-host}set shared build=copy source={n}; ALL: {deploy}; heal; ALL: {on-host}{deploy-without-build} --images-from {other-stack}",

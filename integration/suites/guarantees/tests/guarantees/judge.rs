@@ -16,7 +16,7 @@ use crate::registry::Registry;
 use crate::remedies::{self, Suspects};
 use crate::script::{Action, ClusterAction, Fault, Script, StackAction, Step};
 use crate::violation::{Verdict, Violation};
-use crate::{alerts, faults, healing, space};
+use crate::{alerts, faults, healing, rehearsals, space};
 
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -202,6 +202,7 @@ impl Run<'_> {
                     }
                     self.note(stack.check(hosts).and(healed), Some(stack), position);
                 });
+                rehearsals::await_cleanup(hosts, self.script)?;
                 // A stack that has ended may not have come back with all its rows.
                 if stacks.iter().all(|stack| !stack.has_ended) {
                     suspects.cured_by("starting the host")?;

@@ -2,8 +2,8 @@
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
 //! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`],
-//! [`undo`], [`space`], [`remedies`] and [`healing`]. They read only the output of commands, the alerts, the disks
-//! and the reports of the [`witnesses`].
+//! [`undo`], [`space`], [`remedies`], [`rehearsals`] and [`healing`]. They read only the output of commands, the alerts,
+//! the disks and the reports of the [`witnesses`].
 
 #![cfg(test)]
 
@@ -26,6 +26,7 @@ mod plans;
 mod project;
 mod pulls;
 mod registry;
+mod rehearsals;
 mod releases;
 mod remedies;
 mod scene;

@@ -16,7 +16,7 @@ use crate::stops::{self, RunState};
 use crate::undo::{self, Mark, Restore};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
-use crate::{alerts, isolation, members, pulls, releases, space, within};
+use crate::{alerts, isolation, members, pulls, rehearsals, releases, space, within};
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both. It also
 /// shows Docker's quick update of a new service as part of its creation.
@@ -277,6 +277,11 @@ impl Stack {
                 hosts.registry.iter().for_each(|it| it.log_in(self.project.folder()));
             }
             StackAction::Mark => self.mark = Some(Mark::set(hosts, &self.project.name)?),
+            // It is no event, so all that held for the stack before must still hold after it.
+            StackAction::Run(command) if rehearsals::only_rehearses(command) => {
+                rehearsals::run(hosts, self, command)?;
+                self.check(hosts)?;
+            }
             StackAction::Run(command) => {
                 match undo::fill_in(command, self.mark.as_ref(), &self.events) {
                     Some(command) => self.run(hosts, &command)?,

@@ -19,6 +19,8 @@ const TICK: Duration = Duration::from_millis(250);
 const DELAY: Duration = Duration::from_secs(4);
 /// For each connect and each read.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The id of each witness in a fork. The judge gives it to no other.
+const FORK_ID: usize = usize::MAX;
 
 fn main() -> io::Result<ExitCode> {
     // Blocked in all threads, so that they arrive at the thread that waits.
@@ -37,6 +39,7 @@ fn main() -> io::Result<ExitCode> {
             }
             return Ok(ExitCode::SUCCESS);
         }
+        Err(_) if !has_default_route()? => return run_in_fork(&release, || stop.is_finished()),
         reply => reply?.id,
     };
     let code = run(id, &release, || stop.is_finished())?;
@@ -58,6 +61,31 @@ fn release() -> io::Result<Release> {
         store: variable("STORE"),
         mode: Mode::parse(&variable("MODE")).ok_or_else(|| io::Error::other("unknown MODE"))?,
     })
+}
+
+/// Only a fork has none. A task keeps it when its node is cut off.
+fn has_default_route() -> io::Result<bool> {
+    let routes = fs::read_to_string("/proc/net/route")?;
+    Ok(routes.lines().any(|route| route.split_whitespace().nth(1) == Some("00000000")))
+}
+
+/// A fork cannot report. It deletes all rows, so the witnesses of its source notice if the store is theirs.
+fn run_in_fork(release: &Release, is_stopped: impl Fn() -> bool) -> io::Result<ExitCode> {
+    if release.mode == Mode::Complete {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if !release.store.is_empty() {
+        let (store, _) = Store::open(FORK_ID, release.image)?;
+        store.clear()?;
+    }
+    if release.mode.fails_at_once() {
+        return Ok(ExitCode::FAILURE);
+    }
+    listen(release)?;
+    while !is_stopped() {
+        sleep(TICK);
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the exit code.
