@@ -7,6 +7,7 @@ use std::sync::Arc;
 use prost::Message;
 use swarm_proto::field;
 use swarm_state::Snapshot;
+use swarm_types::rehearsal::fork_name;
 use swarm_types::{Role, TaskId, Template};
 
 use crate::audit::{Audit, Describe};
@@ -119,8 +120,11 @@ impl Context<'_> {
     }
 
     /// Refuses data of `stack` unless the caller reads it, and also the fork source that is recorded with the
-    /// data. That is empty for an ordinary stack.
+    /// data. That is empty for an ordinary stack. The logs of a rehearsal need only the right to its source.
     pub(crate) fn read_data(&self, stack: &str, fork_source: &str) -> Result<(), Denied> {
+        if !fork_source.is_empty() && stack == fork_name(fork_source) {
+            return self.authorize(Action::Read(fork_source));
+        }
         self.authorize(Action::Read(stack))?;
         if fork_source.is_empty() { Ok(()) } else { self.authorize(Action::Read(fork_source)) }
     }

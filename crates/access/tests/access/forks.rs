@@ -126,6 +126,35 @@ fn answers_about_a_removed_fork_need_its_source() {
 }
 
 #[test]
+fn logs_of_a_removed_rehearsal_need_only_its_source() {
+    let world = World::new();
+    for (grant, stack, fork_source, expected) in [
+        ("shop", "shop-rehearsal", "shop", true),
+        ("shop-*", "shop-rehearsal", "shop", false),
+        // An ordinary stack, and a fork of another one, that only have the name.
+        ("shop", "shop-rehearsal", "", false),
+        ("shop", "shop-rehearsal", "bank", false),
+        ("shop", FORK, "shop", false),
+    ] {
+        let caller = user(Role::Deployer, &[grant]);
+        let cx = Context { caller: &caller, state: Some(&world.0), local_task: &|_| None };
+        let log = v1::StoredLog {
+            stack: stack.to_owned(),
+            fork_source: fork_source.to_owned(),
+            service: PASSWORD.to_owned(),
+            ..Default::default()
+        };
+        let message =
+            v1::ListLogsResponse { logs: vec![log], ..Default::default() }.encode_to_vec();
+
+        let passed = call("/swarm.v1.Tasks/ListLogs").pass_answer(&cx, &message).unwrap();
+
+        let is_listed = String::from_utf8_lossy(&passed.unwrap()).contains(PASSWORD);
+        assert_eq!(is_listed, expected, "{grant} {stack} {fork_source}");
+    }
+}
+
+#[test]
 fn requests_for_what_a_fork_leaves_behind_need_its_source() {
     let mut world = with_fork();
     let template = world.task(WEB).template.clone();
