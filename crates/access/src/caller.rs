@@ -37,8 +37,15 @@ impl Caller {
         caller
     }
 
-    /// The same caller, with its role for the forks of its stacks' rehearsals, while they run or are kept. A
-    /// stack that only has such a name is not included.
+    /// Whether the caller has made the latest deployment of a rehearsal's fork. The fork of another user, or of
+    /// a schedule, may have copies of volumes and secrets that this caller may not read.
+    #[must_use]
+    pub fn has_deployed(&self, state: &Snapshot, fork: &str) -> bool {
+        state.deployments_of(fork).last().is_some_and(|latest| latest.principal == self.principal)
+    }
+
+    /// The same caller, with its role for the forks of its own rehearsals, while they run or are kept. A stack
+    /// that only has such a name is not included.
     #[must_use]
     pub fn with_rehearsals(&self, state: &Snapshot) -> Self {
         let mut caller = self.clone();
@@ -47,6 +54,7 @@ impl Caller {
             if (rehearsal.is_active() || rehearsal.keeps_fork)
                 && self.rights.stacks.contains(&rehearsal.stack)
                 && rehearsal.owns(state.fork_of(&fork))
+                && self.has_deployed(state, &fork)
             {
                 caller = caller.with_stack(&fork);
             }

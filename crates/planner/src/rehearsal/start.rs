@@ -139,6 +139,10 @@ pub fn rehearse_release(
     let Some(rehearsal) = rehearsal.filter(|it| it.id == id && it.phase == Phase::Ready) else {
         return Err(RehearsalRefusal::NotReady);
     };
+    // Every reader of the stack sees the id, and the release could print the data that another user has copied.
+    if !cx.caller.is_admin() && !cx.caller.has_deployed(cx.view, &rehearsal.fork()) {
+        return Err(RehearsalRefusal::NotReady);
+    }
     Ok(release_plan(cx, rehearsal, release, origin, ids).unwrap_or_else(|obstacle| {
         let next = Next::cannot(obstacle.to_string());
         let ended = advance(rehearsal.clone(), next, cx.now, wall(cx));

@@ -469,6 +469,21 @@ fn stack_with_the_name_of_the_fork_is_not_touched() {
 }
 
 #[test]
+fn deployer_has_no_right_to_the_fork_of_an_admin() {
+    let mut rig = running(&project("s", "db:idle", "s_data"));
+    rig.begin_rehearsal(Trigger::Release);
+    rig.rehearse_until(Phase::Ready);
+    let mut rig = as_deployer(rig);
+    let (id, origin) = (rig.rehearsal().id, rig.origin());
+
+    let release = swarm_planner::DeployPlan::default();
+    let sent = rig.with_context(|cx, ids| rehearse_release(cx, id, "s", &release, origin, ids));
+
+    assert!(sent.is_err());
+    assert!(!rig.caller.with_rehearsals(&rig.world.view()).rights.stacks.contains(FORK));
+}
+
+#[test]
 fn release_with_host_access_cannot_be_rehearsed() {
     let mut rig = running(&first());
     let mut release = first();
