@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use swarm_state::Snapshot;
 use swarm_types::fork::{Fork, ForkRoute, ForkRoutes};
 use swarm_types::labels::Kind;
+use swarm_types::names::has_stack_prefix;
+use swarm_types::rehearsal::fork_name;
 use swarm_types::route::{self, ALLOW_LABEL, BASIC_AUTH_LABEL, PORT_LABEL, SCHEME_LABEL};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::stack::StackSpec;
@@ -80,7 +82,7 @@ pub(super) fn check(
     if request.routes.is_empty() {
         return Ok(());
     }
-    if stack.name == format!("{}-rehearsal", fork.source) {
+    if stack.name == fork_name(&fork.source) {
         return Err(ForkRefusal::RouteOfRehearsal { stack: stack.name.clone() });
     }
     // The deployers of a stack can replace the data of its secrets.
@@ -90,6 +92,13 @@ pub(super) fn check(
         return Err(ForkRefusal::LoginOfStack {
             secret: request.login.clone(),
             stack: secret.spec.annotations.stack().to_owned(),
+        });
+    }
+    // The fork's own secrets have such names, also those that this deploy or a later one creates.
+    if has_stack_prefix(&request.login, &stack.name) {
+        return Err(ForkRefusal::LoginOfStack {
+            secret: request.login.clone(),
+            stack: stack.name.clone(),
         });
     }
     for service in &stack.services {

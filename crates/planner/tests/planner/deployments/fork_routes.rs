@@ -82,10 +82,11 @@ fn fork_keeps_its_route_until_it_is_taken_away() {
 fn route_of_a_fork_needs_protection_and_a_name_of_its_own() {
     let mut rig = production();
     add_secret(&mut rig, annotations("s_users"));
-    let cases: [(&str, &str, &str, &[&str], &str); 7] = [
+    let cases: [(&str, &str, &str, &[&str], &str); 8] = [
         ("f", "trial.internal", "", &[], "add --route-login"),
         ("f", "trial.internal", "", &["10.0.0.1", "0.0.0.0/0"], "add --route-login"),
         ("f", "trial.internal", "s_users", &[], "whose deployers could change the login"),
+        ("f", "trial.internal", "f_users", &[], "whose deployers could change the login"),
         ("f", "trial.internal", "missing", &[], "missing"),
         ("f", "shop.internal", "users", &[], "shop.internal is in use"),
         ("f", "shop.internal/trial", "users", &[], "shop.internal is in use"),
