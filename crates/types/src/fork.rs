@@ -43,6 +43,12 @@ impl Annotations {
     pub fn fork_source(&self) -> &str {
         self.fields.fork.as_ref().map_or("", |fork| &fork.source)
     }
+
+    /// Whether this is a fork's volume that begins as a copy of other data.
+    #[must_use]
+    pub const fn is_fork_copy(&self) -> bool {
+        self.fields.fork.is_some() && !self.fields.starts_empty
+    }
 }
 
 /// The part of a deploy that makes a new stack a fork.

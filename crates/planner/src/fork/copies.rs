@@ -170,8 +170,7 @@ fn unfilled<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Volume> {
     }
     let mounter = Mounter::of_service(service);
     for volume in view.volumes_with_prefix(annotations.stack()) {
-        let lacks_copy =
-            volume.annotations.fields.fork.is_some() && volume.copy == CurrentCopy::Initial;
+        let lacks_copy = volume.annotations.is_fork_copy() && volume.copy == CurrentCopy::Initial;
         if lacks_copy && mounter.has_volume(view, volume.name(), volume.slot) {
             volumes.push(volume);
         }

@@ -142,8 +142,7 @@ fn pinned(
             });
         }
         // A fork's volume must not start empty before its data is copied.
-        let fields = &volume.annotations.fields;
-        if fields.fork.is_some() && !fields.starts_empty && volume.copy == CurrentCopy::Initial {
+        if volume.annotations.is_fork_copy() && volume.copy == CurrentCopy::Initial {
             let stack = volume.stack.clone();
             return Err(TaskFault::ForkNotCopied { volume: volume.name().to_owned(), stack });
         }

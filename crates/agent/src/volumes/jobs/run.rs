@@ -47,12 +47,9 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
         }
         Err(failure) => {
             warn!(%id, kind, volumes, error = %failure, "a volume job has failed");
-            // A fork is disposable, so no history is given up for it.
-            if !job.operation.copies_live_data() {
-                // A rehearsal is not worth any history.
-                if !job.spec.volumes.iter().any(is_rehearsed) {
-                    failure.want_space(job.runtime()).await;
-                }
+            // No history is given up for a new fork or a rehearsal.
+            if !job.operation.copies_live_data() && !job.spec.volumes.iter().any(is_rehearsed) {
+                failure.want_space(job.runtime()).await;
             }
             job.report(Report::Failed(field::put_fault(&failure.0))).await;
         }

@@ -56,7 +56,7 @@ pub(crate) fn start_restore(
     for (volume, source) in targets {
         let is_new = view.volume(&volume.id).is_none();
         // Only a new fork's volumes may have a live source. The fork has chosen it, and no client.
-        let is_for_fork = is_new && volume.annotations.fields.fork.is_some();
+        let is_for_fork = is_new && volume.annotations.is_fork_copy();
         if !(is_for_fork && source.kind.is_live()) {
             check_source(volume, source, request.id)?;
         }

@@ -303,7 +303,7 @@ fn everything_that_a_fork_creates_records_its_source() {
     assert_eq!(volumes.len(), 3, "{volumes:?}");
     for volume in volumes {
         assert_eq!(volume.annotations.fork_source(), "s", "{}", volume.name());
-        assert_eq!(volume.annotations.fields.starts_empty, volume.name() != "f_data");
+        assert_eq!(volume.annotations.is_fork_copy(), volume.name() == "f_data");
     }
     let cache = rig.service("f_cache").id;
     assert!(view.tasks_of_service(&cache).any(|task| task.node.is_some()));
