@@ -40,6 +40,10 @@ pub(super) fn problem(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) 
             let text = format!("the log of volume {name} returns to the pool at the next start");
             return Some(warning(volume, "log", &text, restart));
         }
+        // The label is refused for such a volume, such as a fork's, although it may be in the pool.
+        if !volume.policy().needs_pool() {
+            return None;
+        }
         let busy = copy.busy_log.as_ref()?;
         let text =
             format!("volume {name} has the busy log {busy} in the pool, which slows its commits");

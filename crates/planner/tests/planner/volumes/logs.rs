@@ -3,7 +3,7 @@
 use swarm_planner::update_labels;
 use swarm_types::object::volume::ReportedVolume;
 use swarm_types::object::volume_operation::OperationKind::Failover;
-use swarm_types::volume_policy::LOG_LABEL;
+use swarm_types::volume_policy::{LOG_LABEL, STANDBY_LABEL};
 
 use super::Rig;
 use super::operations::assert_has;
@@ -80,4 +80,17 @@ fn forced_failover_leaves_a_damaged_log_on_a_ready_node() {
         problems.iter().any(|problem| problem.key.ends_with("/damaged_copy/pg")),
         "{problems:?}"
     );
+}
+
+#[test]
+fn busy_log_is_no_hint_where_the_label_would_be_refused() {
+    let (mut rig, _) = Rig::with_standby();
+    let volume = rig.status("pg").volume;
+    let removed = [STANDBY_LABEL.to_owned()];
+    let decision = update_labels(&rig.world.view(), &volume, &[].into(), &removed);
+    rig.commit(decision.unwrap());
+
+    report(&mut rig, |copy| copy.busy_log = Some("pg_wal".into()));
+
+    assert_eq!(keys(&rig), [""; 0]);
 }
