@@ -23,7 +23,7 @@ use crate::facts::isolation::may_name;
 use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL};
 use crate::volumes::folders::Home;
 use crate::volumes::operations::restore::{current_source, max_pause};
-use crate::volumes::pool::is_pooled;
+use crate::volumes::pool::{is_pooled, reported};
 
 /// The names of the source's volumes and the paths of its host folders that a fork can copy.
 pub(crate) fn originals(view: &Snapshot, source: &str) -> Vec<String> {
@@ -137,13 +137,17 @@ fn is_mounted(view: &Snapshot, fork: &str, volume: &str) -> bool {
     })
 }
 
-/// Says what is copied, and how long the source's tasks may be frozen for it; `None` for a single pooled volume,
-/// which one snapshot copies.
+/// Says what is copied, and how long the source's tasks may be frozen for it; `None` for a single pooled volume
+/// with its log in the pool, which one snapshot copies.
 fn freeze_warning(view: &Snapshot, stack: &str, sources: &[RestoreSource]) -> Option<String> {
     let is_in_pool = |source: &RestoreSource| {
         view.volume_by_name(&source.volume).is_some_and(|volume| is_pooled(view, volume))
     };
-    if matches!(sources, [only] if is_in_pool(only)) {
+    let has_split_log = |source: &RestoreSource| {
+        let copy = view.volume_by_name(&source.volume).and_then(|volume| reported(view, volume));
+        copy.is_some_and(|copy| copy.log.is_some())
+    };
+    if matches!(sources, [only] if is_in_pool(only) && !has_split_log(only)) {
         return None;
     }
     let limit_of = |source: &RestoreSource| -> Duration {

@@ -9,7 +9,6 @@ use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObjec
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use super::clients::has_clients;
-use super::rehearsal::Announcement;
 use crate::flags::show_values::ShowValues;
 use crate::output::{Event, Printer};
 use crate::prompt;
@@ -48,8 +47,8 @@ pub(super) struct Plan {
     pub(super) outcome: DeployOutcome,
     /// The present services of the stack.
     pub(super) present: Vec<Service>,
-    /// `Some` if a rehearsal precedes the deploy.
-    pub(super) rehearsal: Option<Announcement>,
+    /// The name of the fork, if a rehearsal precedes the deploy.
+    pub(super) rehearsal: Option<String>,
 }
 
 impl Plan {
@@ -205,7 +204,11 @@ impl Plan {
             effects
                 .push(("records", vec![format!("revision {revision}, which changes no service")]));
         }
-        effects.extend(self.rehearsal.iter().flat_map(Announcement::effects));
+        // The managers name the frozen tasks and their limit when the rehearsal starts.
+        if let Some(fork) = &self.rehearsal {
+            let text = format!("first, on the fork {fork}; the copy may briefly freeze tasks");
+            effects.push(("rehearses", vec![text]));
+        }
         effects
     }
 
@@ -326,18 +329,14 @@ mod tests {
 
     #[test]
     fn rehearsal_is_announced_with_its_freeze() {
-        let lines = |frozen_data| {
-            let rehearsal = Some(Announcement { fork: "s-rehearsal".to_owned(), frozen_data });
-            let plan = Plan { outcome: DeployOutcome::default(), present: Vec::new(), rehearsal };
-            summary("s", "c", plan.effects(ShowValues::default()))
-        };
+        let rehearsal = Some("s-rehearsal".to_owned());
+        let plan = Plan { outcome: DeployOutcome::default(), present: Vec::new(), rehearsal };
 
-        let expected = [
-            "  rehearses      first, on the fork s-rehearsal",
-            "  freezes        the tasks that use s_pg, while that is copied",
-        ];
-        assert_eq!(lines(vec!["s_pg".to_owned()])[1..], expected);
-        assert_eq!(lines(Vec::new())[1..], expected[..1]);
+        let lines = summary("s", "c", plan.effects(ShowValues::default()));
+
+        let expected =
+            "  rehearses      first, on the fork s-rehearsal; the copy may briefly freeze tasks";
+        assert_eq!(lines[1..], [expected]);
     }
 
     #[test]

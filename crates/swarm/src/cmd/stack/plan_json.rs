@@ -23,9 +23,7 @@ impl Plan {
                 "Starts": it.starts,
             })
         };
-        let rehearsal = self.rehearsal.as_ref().map(
-            |rehearsal| json!({ "Fork": rehearsal.fork, "FrozenData": rehearsal.frozen_data }),
-        );
+        let rehearsal = self.rehearsal.as_ref().map(|fork| json!({ "Fork": fork }));
         Event::Plan(json!({
             "Stack": stack,
             "Changed": self.is_change(),

@@ -12,7 +12,6 @@ use swarm_types::text::format_duration;
 
 use crate::cmd::waiting::{self, Timeout};
 use crate::output::{Event, Printer};
-pub(super) use release::Announcement;
 pub(crate) use release::{RehearsalArgs, rehearse_and_submit};
 
 /// What happens to a rehearsal when the command stops waiting for it.

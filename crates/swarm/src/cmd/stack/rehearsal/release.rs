@@ -3,15 +3,9 @@
 //! The fork and production get the same request, whose tags are already looked up. The managers fill in
 //! the remaining images, so the plan is made again after the verdict and must name the same ones.
 
-use std::collections::BTreeSet;
-
-use swarm_client::{Client, Consistency, DeployOutcome, WriteMode};
-use swarm_types::Service;
+use swarm_client::{Client, DeployOutcome, WriteMode};
 use swarm_types::object::deployment::{DeployAction, PlannedObject};
-use swarm_types::object::folder::{HostFolder, is_socket};
-use swarm_types::object::volume::VolumeScope;
 use swarm_types::rehearsal::{Verdict, fork_name};
-use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use super::{NotPassed, Subject, follow, report};
@@ -58,49 +52,6 @@ impl RehearsalArgs {
     }
 }
 
-/// What the plan says about its rehearsal.
-pub(in crate::cmd::stack) struct Announcement {
-    /// The stack on which the release is tried.
-    pub(in crate::cmd::stack) fork: String,
-    /// The volumes and host folders whose tasks are frozen while they are copied, sorted.
-    pub(in crate::cmd::stack) frozen_data: Vec<String>,
-}
-
-impl Announcement {
-    async fn of(stack: &str, services: &[Service], client: &Client) -> anyhow::Result<Self> {
-        let mut volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
-        volumes.retain(|row| {
-            let volume = &row.volume;
-            let has_one_copy = volume.scope == VolumeScope::Single && volume.copy.has_data();
-            volume.stack == stack && has_one_copy && !row.services.is_empty()
-        });
-        let mut data = BTreeSet::from_iter(volumes.iter().map(|row| row.volume.name().to_owned()));
-        data.extend(services.iter().flat_map(written_folders));
-        // A volume with history is copied by one snapshot, which needs no freeze unless other data must match it.
-        if data.len() == 1 && volumes.iter().any(|row| row.history.is_some()) {
-            data.clear();
-        }
-        Ok(Self { fork: fork_name(stack), frozen_data: Vec::from_iter(data) })
-    }
-
-    /// Its lines in the plan, each as a verb with its objects.
-    pub(in crate::cmd::stack) fn effects(&self) -> [(&'static str, Vec<String>); 2] {
-        let mut freezes = Vec::new();
-        if !self.frozen_data.is_empty() {
-            let data = self.frozen_data.join(", ");
-            freezes.push(format!("the tasks that use {data}, while that is copied"));
-        }
-        [("rehearses", vec![format!("first, on the fork {}", self.fork)]), ("freezes", freezes)]
-    }
-}
-
-fn written_folders(service: &Service) -> Vec<String> {
-    let mounts = service.spec.task.container().into_iter().flat_map(|container| &container.mounts);
-    let binds = mounts.filter(|mount| mount.kind == MountKind::Bind && !mount.read_only);
-    let paths = binds.filter_map(HostFolder::of).map(|folder| folder.path);
-    paths.filter(|path| !is_socket(path)).collect()
-}
-
 /// Prints the plan, rehearses it, and submits the stack if that has passed. Returns `None` after a dry run.
 ///
 /// # Errors
@@ -125,7 +76,7 @@ pub(crate) async fn rehearse_and_submit(
     let is_release = plan.outcome.objects.iter().any(is_changed);
     let obstacle = obstacle(name, &plan);
     if is_release && obstacle.is_none() {
-        plan.rehearsal = Some(Announcement::of(name, &plan.present, client).await?);
+        plan.rehearsal = Some(fork_name(name));
     }
     if plan_args.dry_run {
         print_preview(name, &plan, &[], plan_args.values, client, out).await?;
