@@ -1,4 +1,4 @@
-//! `swarm stack backup [--verify [--keep-fork]] [STACK]`
+//! `swarm stack backup [--verify [--keep-fork] [--timeout DURATION]] [STACK]`
 //!
 //! Saves all volumes of a stack as of one instant, and prints each one's snapshot. With `--verify`, it
 //! saves nothing, and rehearses the newest backups.
@@ -15,6 +15,7 @@ use crate::cmd::waiting::Timeout;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
+#[command(mut_arg("timeout", |arg| arg.requires("verify").conflicts_with_all(["force", "detach"])))]
 #[command(
     after_help = "The tasks that mount the volumes are frozen together, on all nodes. Each thaws when its own volumes are copied.
 Host folders are not saved. A warning names them, and each volume that is left out.
@@ -34,6 +35,8 @@ pub(crate) struct Backup {
     #[arg(long, requires = "verify", conflicts_with_all = ["force", "detach"])]
     keep_fork: bool,
     #[command(flatten)]
+    timeout: Timeout,
+    #[command(flatten)]
     wait: Wait,
     /// [default: the stack of this folder's compose file]
     #[arg(value_parser = name)]
@@ -47,7 +50,7 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
         let options =
             RehearsalOptions { keeps_fork: args.keep_fork, progress_deadline: PROGRESS_DEADLINE };
         let subject = Subject::Backup { stack: &stack, options };
-        return rehearsal::follow(subject, Timeout::default(), client, out).await;
+        return rehearsal::follow(subject, args.timeout, client, out).await;
     }
     let wanted = VolumeOperation::of_stack(OperationKind::Backup, &stack);
     args.wait.run(client, &VolumeOperation { force: args.force, ..wanted }, out).await
@@ -70,6 +73,9 @@ mod tests {
         for (flags, keeps_fork) in [
             ("--verify", Some(false)),
             ("--verify --keep-fork", Some(true)),
+            ("--verify --timeout 5m", Some(false)),
+            ("--timeout 5m", None),
+            ("--timeout 5m --detach", None),
             ("--keep-fork", None),
             ("--keep-fork --force", None),
             ("--verify --force", None),

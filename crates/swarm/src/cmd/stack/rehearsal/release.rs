@@ -23,13 +23,13 @@ const NOTHING_DEPLOYED: &str = "Nothing was deployed.";
 pub(crate) struct RehearsalArgs {
     /// Try the release on a copy of the stack's data first, and deploy it only if it passes. Also with
     /// --detach, wait for that verdict. With --dry-run, build, rehearse, and exit with 0 if it passes
-    #[arg(long, conflicts_with = "ForkArgs", help_heading = "Rehearsal")]
+    #[arg(long, conflicts_with_all = ["ForkArgs", "ForkRouteArgs"], help_heading = "Rehearsal")]
     pub(crate) rehearse: bool,
     /// Deploy also if the release cannot be rehearsed; a failed rehearsal still stops it
-    #[arg(long, requires = "rehearse", conflicts_with_all = ["dry_run", "ForkArgs"], help_heading = "Rehearsal")]
+    #[arg(long, requires = "rehearse", conflicts_with_all = ["dry_run", "ForkArgs", "ForkRouteArgs"], help_heading = "Rehearsal")]
     allow_unrehearsed: bool,
     /// Keep the fork if the rehearsal doesn't pass
-    #[arg(long, requires = "rehearse", conflicts_with = "ForkArgs", help_heading = "Rehearsal")]
+    #[arg(long, requires = "rehearse", conflicts_with_all = ["ForkArgs", "ForkRouteArgs"], help_heading = "Rehearsal")]
     keep_fork: bool,
 }
 
@@ -240,6 +240,10 @@ mod tests {
             ("--rehearse --dry-run --allow-unrehearsed", false),
             ("--rehearse --data-from live", false),
             ("--rehearse --allow-outbound", false),
+            ("--rehearse --route web=a.example --route-login users", false),
+            ("--rehearse --route-login users", false),
+            ("--rehearse --no-route", false),
+            ("--keep-fork --no-route", false),
             ("--keep-fork --data-from live", false),
             ("--allow-unrehearsed --data-from live", false),
         ] {
