@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault, TaskFault};
-use swarm_types::fork::ForkRequest;
-use swarm_types::history::SourceKind;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::task::{GenericResource, TaskSpec};
@@ -65,19 +63,6 @@ impl Demand {
         let reserved = u64::try_from(task.resources.reservations.memory_bytes).unwrap_or(0);
         Self { memory: reserved.max(MIN_TASK_MEMORY), volumes }
     }
-}
-
-/// The same data with each backup restored on its volume's standby node; `None` if no volume has one.
-pub(super) fn on_standby_nodes(view: &Snapshot, data: &ForkRequest) -> Option<ForkRequest> {
-    let mut moved = data.clone();
-    for state in moved.states.iter_mut().filter(|state| state.kind == SourceKind::Backup) {
-        if let Some(volume) = view.volume_by_name(&state.volume)
-            && let Some(standby) = &volume.activity.standby
-        {
-            state.node = Some(standby.node);
-        }
-    }
-    (moved != *data).then_some(moved)
 }
 
 /// The node on which the `changes` of a fork's first deploy copy each volume, by its name in the stack.

@@ -14,9 +14,9 @@ use swarm_types::{Change, ClusterTime, IdSource, RequestId, Timestamp};
 
 use super::drive::{Next, ROLLOUT_LIMIT, advance};
 use super::refusal::{Obstacle, RehearsalRefusal};
-use super::room;
 use super::specs::{Selection, copied};
 use super::verification::Verification;
+use super::{room, standby};
 use crate::admission::{AdmissionContext, Submission, admit, as_proposed};
 use crate::deployment::{DeployPlan, DeploymentOrigin};
 use crate::fork::current;
@@ -33,7 +33,7 @@ pub struct RehearsalRequest {
     /// What to try.
     pub trigger: Trigger,
     /// The data that the fork starts on. Its field `fork` is ignored: a rehearsal never connects out.
-    /// Without states, a release gets the current data, and a backup the newest backups.
+    /// Without states, a release gets the current data or its standby copies, and a backup the newest backups.
     pub data: ForkRequest,
     /// As [`Rehearsal::keeps_fork`].
     pub keeps_fork: bool,
@@ -163,7 +163,7 @@ fn fork_plan(
     }
     data.fork = Fork { source: stack.to_owned(), allows_outbound: false };
     // A standby node may be down, lack room, or not suit the services.
-    if let Some(on_standby) = room::on_standby_nodes(cx.view, &data)
+    if let Some(on_standby) = standby::alternative(cx.view, &data, cx.now)
         && let Ok(plan) = fork_plan_with(cx, request, on_standby, ids)
     {
         return Ok(plan);

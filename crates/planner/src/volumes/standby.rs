@@ -13,7 +13,7 @@ use swarm_types::fault::{FailoverFault, ProtectionFault};
 use swarm_types::object::volume_operation::{StandbyCopy, VolumeActivity};
 use swarm_types::spec::node::Availability;
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{ClusterTime, Volume, VolumeId};
+use swarm_types::{ClusterTime, CopyId, NodeId, Volume, VolumeId};
 
 use super::group::VolumeGroup;
 use super::pool::chooses_storage;
@@ -163,6 +163,13 @@ pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<
         }
     }
     affected
+}
+
+/// The id of the volume's standby copy; `None` unless `node` is its node, and reports it.
+pub(crate) fn reported_copy(view: &Snapshot, volume: &Volume, node: NodeId) -> Option<CopyId> {
+    let standby = volume.activity.standby.as_ref().filter(|standby| standby.node == node)?;
+    let mark = view.node(&node)?.volume(&standby.name)?.mark?;
+    (mark.volume == volume.id).then_some(mark.id)
 }
 
 /// Whether the node of a standby copy reports that it has the copy.

@@ -14,7 +14,8 @@ pub struct Restore {
     pub source: RestoreSource,
     /// The stack whose data the managers have let a deployer read. Only the node knows who saved the state.
     pub owner: String,
-    /// The old copy that `source` names, unless it has already become a snapshot.
+    /// The old copy that `source` names, unless it has already become a snapshot. For a fork, it may be the
+    /// standby copy.
     pub old_copy: Option<CopyId>,
     /// A copy from a backup or a plain directory goes into the pool.
     pub needs_pool: bool,

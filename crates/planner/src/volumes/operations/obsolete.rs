@@ -79,6 +79,11 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
     if volume.operations().any(|operation| operation.kind.switches_copy()) {
         return None;
     }
+    // A fork starts from this standby copy, and the next round has ended meanwhile.
+    let mut restores = view.volumes().filter_map(|other| other.operation()?.restore.as_ref());
+    if restores.any(|restore| restore.old_copy == Some(mark.id)) {
+        return None;
+    }
     // A task on that node still uses it.
     if view.tasks_mounting(&copy.name).any(|task| task.node == Some(node)) {
         return None;

@@ -19,6 +19,7 @@ use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::period;
 use crate::volumes::locate::is_readable;
 use crate::volumes::pool::{Storage, is_pooled, storage};
+use crate::volumes::standby::reported_copy;
 use crate::volumes::target::check_host;
 
 /// The pause limit for the writers of a host folder. It is shorter than a plain volume's, because a node can
@@ -70,10 +71,14 @@ pub(crate) fn start_restore(
         let checked = check(view, volume, &volume_request, now)?;
         decision.warnings.extend(checked.warnings);
         let mut operation = volume_request.operation(volume, checked.node, now);
+        let mut copy = old_copy(view, source, checked.node);
+        if is_for_fork {
+            copy = copy.or_else(|| standby_copy(view, request, source, checked.node));
+        }
         operation.restore = Some(Restore {
             source: source.clone(),
             owner: request.owner.clone(),
-            old_copy: old_copy(view, source, checked.node),
+            old_copy: copy,
             needs_pool: needs_pool(view, volume),
             max_pause: max_pause(view, source),
             stack: request.stack.clone(),
@@ -231,6 +236,21 @@ fn old_copy(view: &Snapshot, source: &RestoreSource, node: NodeId) -> Option<Cop
         }
     }
     None
+}
+
+/// The standby copy on `node` that the source names. The node clones it like an old copy, so only a volume of
+/// the request's owner counts.
+fn standby_copy(
+    view: &Snapshot,
+    request: &RestoreRequest,
+    source: &RestoreSource,
+    node: NodeId,
+) -> Option<CopyId> {
+    let volume = view.volume_by_name(&source.volume)?;
+    if source.kind != SourceKind::Local || volume.stack != request.owner {
+        return None;
+    }
+    reported_copy(view, volume, node).filter(|id| id.as_str() == source.id)
 }
 
 /// Checks a request that restores one volume or group on `node`. Returns its warnings.

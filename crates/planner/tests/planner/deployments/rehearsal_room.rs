@@ -6,11 +6,12 @@ use swarm_types::history::SourceKind;
 use swarm_types::object::host_facts::{DiskUse, OomCause, OomKill};
 use swarm_types::object::node::NodeDescription;
 use swarm_types::object::pool::PoolReport;
+use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::StandbyCopy;
 use swarm_types::rehearsal::{Phase, Trigger, Verdict};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::spec::task::GenericResource;
-use swarm_types::{NodeId, TaskStatus};
+use swarm_types::{ClusterTime, CopyId, NodeId, TaskStatus};
 
 use super::instances::project;
 use super::rehearsals::{assert_outcome, running};
@@ -214,5 +215,62 @@ fn backup_is_restored_on_the_standby_node_if_that_can_take_it() {
         let view = rig.world.view();
         let restore = view.volume_by_name("s-rehearsal_data").unwrap().operation().unwrap();
         assert_eq!(restore.node, if uses_standby { standby } else { home(&rig) });
+    }
+}
+
+/// Gives `s_data` a standby copy on a new node. Returns that node and the copy's id.
+fn add_standby_copy(rig: &mut Rig, taken_at: ClusterTime) -> (NodeId, CopyId) {
+    let node = rig.world.node();
+    let view = rig.world.view();
+    let volume = view.volume_by_name("s_data").unwrap();
+    let name = "s_data.standby-1".to_owned();
+    let id: CopyId = rig.ids.draw();
+    let mark = Some(CopyMark { volume: volume.id, generation: 0, id, revision: 0 });
+    rig.world.change(Change::ReportVolumes {
+        node,
+        session: view.node(&node).unwrap().session.as_ref().unwrap().id,
+        volumes: vec![ReportedVolume { name: name.clone(), mark, ..ReportedVolume::default() }],
+        pool: None,
+    });
+    let mut activity = volume.activity.clone();
+    activity.standby = Some(StandbyCopy {
+        node,
+        name,
+        snapshot: String::new(),
+        round_started_at: taken_at,
+        taken_at,
+        clock_ahead: Duration::ZERO,
+    });
+    rig.world.change(Change::SetVolumeActivity(volume.id, Box::new(activity)));
+    (node, id)
+}
+
+#[test]
+fn release_starts_on_a_standby_copy_that_fits_the_revision() {
+    // The seconds since the deploy, and since the copy.
+    for (idle, age, is_down, uses_standby) in [
+        (10, 1, false, true),
+        (10, 1, true, false),
+        (400, 301, false, false),
+        (10, 60, false, false),
+    ] {
+        let mut rig = running(&database("s", 0));
+        rig.pass(idle);
+        let taken_at = rig.world.now.before(Duration::from_secs(age));
+        let copied_at = taken_at.wall(Duration::ZERO);
+        let (standby, copy) = add_standby_copy(&mut rig, taken_at);
+        if is_down {
+            rig.world.down(standby);
+        }
+        let mut request = rig.rehearsal_request(Trigger::Release);
+        request.data.states.clear();
+
+        rig.start_rehearsal(&request);
+
+        let view = rig.world.view();
+        let operation = view.volume_by_name("s-rehearsal_data").unwrap().operation().unwrap();
+        assert_eq!(operation.node, if uses_standby { standby } else { home(&rig) });
+        assert_eq!(operation.restore.as_ref().unwrap().old_copy, uses_standby.then_some(copy));
+        assert_eq!(rig.rehearsal().data_at == copied_at, uses_standby);
     }
 }

@@ -27,13 +27,18 @@ pub(super) fn activity(rehearsal: &Rehearsal) -> Option<String> {
     }
 }
 
-/// A line for each volume that began empty, each migration and each check.
+/// A line for data that is not current, each volume that began empty, each migration and each check.
 pub(super) fn findings(rehearsal: &Rehearsal) -> Vec<String> {
     let line = |kind: &str, success: &str, run: &JobRun| {
         let result = if run.has_succeeded { success } else { "failed after" };
         format!("  {kind} {} {result} {}", run.name, duration(run.took))
     };
     let mut lines = Vec::new();
+    let is_earlier = has_data(rehearsal) && rehearsal.data_at < rehearsal.started_at;
+    if rehearsal.trigger == Trigger::Release && is_earlier {
+        let age = duration(rehearsal.started_at.since(rehearsal.data_at));
+        lines.push(format!("  the data is the standby copy, from {age} earlier"));
+    }
     lines.extend(rehearsal.empty_volumes.iter().map(|name| format!("  volume {name} began empty")));
     lines.extend(rehearsal.migrations.iter().map(|run| line("migration", "completed in", run)));
     lines.extend(rehearsal.checks.iter().map(|run| line("check", "passed in", run)));
