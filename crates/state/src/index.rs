@@ -7,6 +7,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
@@ -212,7 +213,16 @@ impl Tables {
 
     pub(crate) fn verdict_rule(&self, service: &Service) -> VerdictRule {
         let newest = self.deployments_of(service.spec.annotations.stack()).last();
-        VerdictRule::new(service, newest.map(AsRef::as_ref))
+        let mut rule = VerdictRule::new(service, newest.map(AsRef::as_ref));
+        let stack = service.spec.annotations.stack();
+        // This revision has proved itself in production, so its health check is enough. Without one, only the
+        // monitor period keeps the release from being blamed for a service that cannot run in a fork.
+        if self.side.rehearsals.iter().any(|it| it.prepares_release_on(stack))
+            && service.spec.has_health_check()
+        {
+            rule.monitor = Duration::ZERO;
+        }
+        rule
     }
 
     /// Tasks that mount a volume on its node, and may run.

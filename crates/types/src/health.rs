@@ -10,7 +10,9 @@
 //! Compose files need their own rule: many checks ask their service's own name, or fail during a long
 //! first start.
 
+use crate::image_metadata::ImageMetadata;
 use crate::spec::service::ServiceSpec;
+use crate::spec::task::TaskSpec;
 use crate::{Task, TaskState, Template};
 
 /// Label of a service or of its container: `true` for swarm mode's rule, which is the default, and `false`
@@ -33,15 +35,27 @@ impl Template {
     }
 }
 
+impl ServiceSpec {
+    /// As [`Task::has_health_check`], by what the managers have read about the image.
+    #[must_use]
+    pub fn has_health_check(&self) -> bool {
+        has_health_check(&self.task, self.image_metadata())
+    }
+}
+
+fn has_health_check(task: &TaskSpec, image: Option<&ImageMetadata>) -> bool {
+    let in_spec = task.container().and_then(|it| it.healthcheck.as_ref());
+    match in_spec.filter(|check| !check.test.is_empty()) {
+        Some(check) => check.is_enabled(),
+        None => image.is_some_and(|image| image.has_health_check),
+    }
+}
+
 impl Task {
     /// True if the spec or the image defines a health check, and the spec doesn't disable it.
     #[must_use]
     pub fn has_health_check(&self) -> bool {
-        let in_spec = self.spec().container().and_then(|it| it.healthcheck.as_ref());
-        match in_spec.filter(|check| !check.test.is_empty()) {
-            Some(check) => check.is_enabled(),
-            None => self.image_metadata().is_some_and(|image| image.has_health_check),
-        }
+        has_health_check(self.spec(), self.image_metadata())
     }
 
     /// True if the task serves only after its port has accepted a connection.

@@ -84,6 +84,12 @@ impl Rehearsal {
         self.phase != Phase::Ended
     }
 
+    /// Whether `stack` is its fork, and starts the current revision for a release that is to follow.
+    #[must_use]
+    pub fn prepares_release_on(&self, stack: &str) -> bool {
+        self.trigger == Trigger::Release && self.phase == Phase::Starting && self.fork() == stack
+    }
+
     /// Whether a stack or volume with its fork's name, which has the record `fork`, is a fork of its stack.
     #[must_use]
     pub fn owns(&self, fork: Option<&Fork>) -> bool {

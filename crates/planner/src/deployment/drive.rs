@@ -271,7 +271,7 @@ impl<'v> Step<'v> {
         }
         // Only an update fails by its crashes. A new or rolled back service gets the usual number of attempts.
         let is_update = entry.before.is_some() && !self.rolls_back();
-        let crashes = if is_update {
+        let crashes = if is_update || self.is_impatient_rehearsal(service) {
             crashes::judge(self.view, service, &health, self.changing())
         } else {
             Crashes::Tolerated
@@ -308,6 +308,18 @@ impl<'v> Step<'v> {
                 self.fail(position, fault);
             }
         }
+    }
+
+    /// Whether crashes fail a service in the first deployment of a rehearsal, as in an update. They don't beside
+    /// a database without a health check, which may still be recovering its copy.
+    fn is_impatient_rehearsal(&self, service: &Service) -> bool {
+        if !self.deployment.is_first || self.view.rehearsal_on(self.deployment.stack()).is_none() {
+            return false;
+        }
+        let may_recover = |other: &Service| {
+            other.spec.task.volume_sources().next().is_some() && !other.spec.has_health_check()
+        };
+        !self.changing().any(|other| other.id != service.id && may_recover(other))
     }
 
     /// The verdict of `health`, with the rules that only apply in a deployment.

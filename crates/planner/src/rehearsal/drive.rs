@@ -225,9 +225,8 @@ fn failed_copy(view: &Snapshot, rehearsal: &Rehearsal) -> Option<Next> {
 }
 
 fn follow_deployment(view: &Snapshot, rehearsal: &Rehearsal, deployment: &Deployment) -> Next {
-    let awaits_release =
-        rehearsal.trigger == Trigger::Release && rehearsal.phase == Phase::Starting;
     let fork = deployment.stack();
+    let awaits_release = rehearsal.prepares_release_on(fork);
     if deployment.status.state == DeploymentState::Superseded {
         return Next::cannot(format!("the fork {fork} was changed during the rehearsal"));
     }

@@ -11,12 +11,15 @@
 //! | a volume without a copy | an empty volume |
 //! | reserved CPUs or memory | no such reservation, so that it keeps no other task pending |
 //! | an update that continues or rolls back after a failure | one that pauses |
+//! | delays that spare its clients during an update | none, because it has no clients |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use swarm_access::{Action, Caller, authorize};
 use swarm_state::Snapshot;
 use swarm_types::compose_labels::PROJECT;
+use swarm_types::defaults::SHUTDOWN_DELAY_LABEL;
 use swarm_types::fork::ForkRequest;
 use swarm_types::names::NameRule;
 use swarm_types::object::deployment::{DeployAction, PlannedObject};
@@ -234,6 +237,8 @@ struct Renaming<'a> {
 impl Renaming<'_> {
     fn add_service(&mut self, mut spec: ServiceSpec, ids: &mut IdSource) {
         let name = spec.annotations.name.clone();
+        // Replicas with data may be members of a cluster, whose rolling update is part of the rehearsal.
+        let has_data = !self.selection.mounts(&spec).is_empty();
         spec.depends_on = self.selection.dependencies(&spec);
         for dependency in &mut spec.depends_on {
             dependency.service = self.names.in_fork(&dependency.service);
@@ -243,7 +248,12 @@ impl Renaming<'_> {
         NameRule::Dns.relax(&mut spec.annotations);
         if let Some(update) = &mut spec.update {
             update.failure_action = FailureAction::Pause;
+            if !has_data {
+                update.parallelism = 0;
+                update.delay = Duration::ZERO;
+            }
         }
+        spec.annotations.labels.remove(SHUTDOWN_DELAY_LABEL);
         spec.task.resources.reservations.nano_cpus = 0;
         spec.task.resources.reservations.memory_bytes = 0;
         for attachment in &mut spec.task.networks {
@@ -256,6 +266,7 @@ impl Renaming<'_> {
         let is_global = spec.mode.is_global();
         if let TaskRuntime::Container(container) = &mut spec.task.runtime {
             self.relabel(&mut container.labels);
+            container.shutdown_delay = Duration::ZERO;
             for mode in [&mut container.network_mode, &mut container.pid, &mut container.ipc] {
                 if let Some(primary) = sidecar::service_of(mode) {
                     *mode = format!("{SERVICE_MODE}{}", self.names.in_fork(primary));

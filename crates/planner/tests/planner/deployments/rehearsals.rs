@@ -508,3 +508,53 @@ fn deployer_rehearses_without_a_grant_for_the_fork() {
     rig.assert_cleans_up();
     assert!(!has_fork(&rig));
 }
+
+/// A rig whose stack is one service without volumes, and a request to rehearse it.
+fn without_volumes(app: StackServiceSpec) -> (Rig, RehearsalRequest) {
+    let mut rig = running(&stack([app]));
+    let mut request = rig.rehearsal_request(Trigger::Release);
+    request.data.states.clear();
+    (rig, request)
+}
+
+#[test]
+fn health_check_replaces_the_monitor_period_only_before_the_release() {
+    for has_check in [true, false] {
+        let mut app = service("s_app", "app:1");
+        if has_check {
+            let check = container(&mut app.spec).healthcheck.get_or_insert_default();
+            check.test = vec!["CMD".to_owned(), "true".to_owned()];
+        }
+        let (mut rig, request) = without_volumes(app);
+        let is_watched = |rig: &Rig| {
+            !rig.world.view().verdict_rule(&rig.service("s-rehearsal_app")).monitor.is_zero()
+        };
+
+        rig.start_rehearsal(&request);
+
+        assert_eq!(is_watched(&rig), !has_check);
+        rig.rehearse_until(Phase::Ready);
+        assert!(is_watched(&rig));
+    }
+}
+
+#[test]
+fn crash_loop_ends_the_first_start_early() {
+    let (mut rig, request) = without_volumes(service("s_app", "app:1"));
+    rig.start_rehearsal(&request);
+
+    let mut crashes = 0;
+    for _ in 0..100 {
+        rig.pass(1);
+        let view = rig.world.view();
+        let of_fork = view.tasks().filter(|task| task.template.service_annotations.stack() == FORK);
+        for task in of_fork.filter(|task| task.wanted() && task.status.state == TaskState::Running)
+        {
+            rig.world.report(task.id, TaskState::Failed);
+            crashes += 1;
+        }
+    }
+
+    assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "fails in the fork too");
+    assert_eq!(crashes, 3);
+}
