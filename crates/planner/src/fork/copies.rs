@@ -81,6 +81,10 @@ fn first_object(view: &Snapshot, stack: &str) -> Option<String> {
     if let Some(service) = view.services_in(stack).next() {
         return Some(format!("service {}", service.spec.annotations.name));
     }
+    // Its cleanup removes every fork of that name, also after the last object is gone.
+    if view.rehearsal_on(stack).is_some() {
+        return Some("a rehearsal that is being removed".to_owned());
+    }
     if let Some(volume) = view.volumes().find(|volume| volume.stack == stack) {
         return Some(format!("volume {}", volume.name()));
     }

@@ -27,7 +27,7 @@ pub(super) fn step(
     let version = rehearsal.version.saturating_add(1);
     let ended = Rehearsal { phase: Phase::Ended, version, ..rehearsal.clone() };
     let end = Change::SetRehearsal(Box::new(ended));
-    // A fork without volumes frees its name with its last service, and a user's stack may have taken it.
+    // A fork without volumes frees its name with its last service, and an ordinary stack may have taken it.
     let is_taken = match view.fork_of(&fork) {
         Some(other) => other.source != rehearsal.stack,
         None => view.services_in(&fork).next().is_some(),

@@ -558,3 +558,20 @@ fn crash_loop_ends_the_first_start_early() {
     assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "fails in the fork too");
     assert_eq!(crashes, 3);
 }
+
+#[test]
+fn no_fork_takes_the_name_during_a_cleanup() {
+    let (mut rig, request) = without_volumes(service("s_app", "slow:1"));
+    rig.start_rehearsal(&request);
+    rig.rehearse_until(Phase::Ready);
+    rig.verdict();
+    rig.pass(1);
+    assert_eq!(rig.rehearsal().phase, Phase::Cleaning);
+    let fork = Fork { source: "s".to_owned(), allows_outbound: false };
+    let mut own = project(FORK, "own:1", "STACK_data");
+    own.data_from = Some(ForkRequest::of_current_data(fork));
+
+    let refusal = rig.plan(&own, DeployOptions::default()).unwrap_err().to_string();
+
+    assert!(refusal.contains("a rehearsal that is being removed"), "{refusal}");
+}
