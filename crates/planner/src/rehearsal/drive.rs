@@ -23,6 +23,7 @@ use swarm_types::{
 use super::{cleanup, room};
 use crate::facts::stack::{newest, services_of};
 use crate::plan::builder::PlanBuilder;
+use crate::volumes::may_have_pruned;
 
 /// The longest time of a phase with a deployment. Its restore and its progress deadline normally end it sooner.
 pub(super) const ROLLOUT_LIMIT: Duration = Duration::from_secs(12 * 3600);
@@ -209,8 +210,9 @@ fn lost_host<'v>(view: &'v Snapshot, fork: &str) -> Option<&'v str> {
 /// The verdict if a volume of the fork has not got its data.
 fn failed_copy(view: &Snapshot, rehearsal: &Rehearsal) -> Option<Next> {
     let fork = rehearsal.fork();
-    let fault = cleanup::volumes(view, &fork)
-        .find_map(|volume| volume.activity.outcome(OperationKind::Restore)?.fault.as_ref())?;
+    let (copy, fault) = cleanup::volumes(view, &fork).find_map(|volume| {
+        Some((volume, volume.activity.outcome(OperationKind::Restore)?.fault.as_ref()?))
+    })?;
     let why = fault.to_fault().without_output();
     // A deployer may not read a backup that the volume's former stack has saved.
     let is_unread = matches!(
@@ -219,6 +221,9 @@ fn failed_copy(view: &Snapshot, rehearsal: &Rehearsal) -> Option<Next> {
     );
     if rehearsal.trigger == Trigger::Release || is_unread {
         return Some(Next::cannot(format!("the data could not be copied: {why}")));
+    }
+    if may_have_pruned(view, &rehearsal.stack, copy.meta.created_at) {
+        return Some(Next::cannot(format!("the repository was changed during the restore: {why}")));
     }
     let cause = format!("the backup could not be restored: {why}");
     Some(Next::conclude(Verdict::Failed, cause, "", None))

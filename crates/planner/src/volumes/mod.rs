@@ -60,6 +60,7 @@ pub use pauses::announced_pauses;
 pub use placement::image_volumes;
 pub use recovery::{recovery_advice, removal_caveat};
 pub use removal::{forget_volume, release_volume};
+pub(crate) use repository::may_have_pruned;
 pub use repository::repository_refusal;
 pub use review::{VolumeReview, review_volumes, scope_change};
 pub(crate) use review::{review_declared, review_kept};

@@ -1,10 +1,10 @@
 //! Whether the cluster may write to its backup repository, and whether jobs found damage there.
 
 use swarm_state::Snapshot;
-use swarm_types::Volume;
 use swarm_types::fault::{CopyFault, OperationFault};
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::object::volume_operation::{OperationKind, OperationOutcome, VolumeActivity};
+use swarm_types::{ClusterTime, Volume};
 
 /// Why the cluster saves no backups; `None` if it does, or has no repository.
 #[must_use]
@@ -81,6 +81,9 @@ pub(super) fn damage_of_original<'v>(
     if original.stack != fork.source || source.id.is_empty() {
         return None;
     }
+    if fault.is_some() && may_have_pruned(view, &fork.source, copy.meta.created_at) {
+        return None;
+    }
     let is_damaged = match fault {
         // The fault may be that of another volume in the same restore.
         Some(OperationFault::Copy(CopyFault::IncompleteSnapshot { snapshot, .. })) => {
@@ -97,6 +100,17 @@ pub(super) fn damage_of_original<'v>(
         activity.damaged_snapshot.clear();
     }
     (activity != original.activity).then_some((original, activity))
+}
+
+/// Whether data may have been removed from the repositories of the stack's volumes after `since`. To a restore
+/// that began then, this looks like damage.
+pub(crate) fn may_have_pruned(view: &Snapshot, stack: &str, since: ClusterTime) -> bool {
+    view.volumes().filter(|volume| volume.stack == stack).any(|volume| {
+        [OperationKind::Backup, OperationKind::Expire].into_iter().any(|kind| {
+            volume.operation().is_some_and(|running| running.kind == kind)
+                || volume.activity.outcome(kind).is_some_and(|last| last.ended_at > since)
+        })
+    })
 }
 
 /// Whether an operation has failed because the volume's repository is damaged.

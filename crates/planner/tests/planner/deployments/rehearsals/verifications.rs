@@ -235,3 +235,20 @@ fn verification_waits_for_another_rehearsal() {
     rig.assert_cleans_up();
     assert_eq!(rig.due().as_deref(), Some("s"));
 }
+
+#[test]
+fn restore_that_fails_beside_a_backup_shows_no_damage() {
+    let mut rig = with_repository();
+    rig.record_backup("s_data", |_| {});
+    rig.begin_verification();
+    let request = OperationRequest::new(rig.ids.draw(), OperationKind::Backup, "s_data");
+    let backup = start_operation(&rig.world.view(), &request, &mut rig.ids, rig.world.now);
+    rig.world.change_all(backup.expect("it is accepted").changes);
+
+    rig.find_damage();
+    rig.world.settle();
+
+    let outcome = rig.rehearsal().outcome.expect("it has a verdict");
+    assert_outcome(&outcome, Verdict::CannotRehearse, "changed during the restore");
+    assert_eq!(rig.tracked("s_data").activity.damaged_snapshot, "");
+}
