@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use swarm_planner::{
     DeployPlan, DeploymentOrigin, ImageReadings, RehearsalRefusal, RehearsalRequest, ReplacedBinds,
-    Submission, check_rehearsal_turn, rehearse_release, start_rehearsal,
+    Submission, check_rehearsal_turn, rehearsal_without_fork, rehearse_release, start_rehearsal,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::rehearsal::{Trigger, fork_name};
+use swarm_types::rehearsal::{Trigger, Verdict, fork_name};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{IdSource, Refusal, RequestId};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::admission::Readings;
 use super::outcome::was_applied;
@@ -47,8 +47,8 @@ impl Control {
             origin: self.deployment_origin(id),
         };
         // Otherwise the record could say that the newest backups work although nobody has read them.
-        if trigger == Trigger::Backup && !request.data.states.is_empty() {
-            return Err(Status::invalid_argument("the managers choose the backups to rehearse"));
+        if !request.data.wants_current_data() {
+            return Err(Status::invalid_argument("the managers choose the data of a rehearsal"));
         }
         let policy = self.conflict_policy(false);
         let images = ImageReadings::new();
@@ -62,7 +62,21 @@ impl Control {
             let plan = start_rehearsal(cx, &request, &mut IdSource::system())
                 .map_err(|refusal| self.rehearsal_refused(&refusal))?;
             let warnings = plan.warnings.clone();
-            if self.write_to_fork(id, &view, &stack, plan).await? {
+            let is_written = match self.write_to_fork(id, &view, &stack, plan).await {
+                // No attempt can succeed, as with a fork that exceeds a log entry. Without a verdict, this
+                // stack's verification would stay due, and come before those of all others.
+                Err(status) if status.code() == Code::InvalidArgument => {
+                    let verdict = Verdict::CannotRehearse;
+                    let cause = format!("the fork is refused: {}", status.message());
+                    let now = self.core.raft.clock().wall();
+                    let record =
+                        rehearsal_without_fork(&view, id, &stack, trigger, verdict, cause, now);
+                    let plan = DeployPlan { changes: vec![record], ..DeployPlan::default() };
+                    self.write_to_fork(id, &view, &stack, plan).await?
+                }
+                written => written?,
+            };
+            if is_written {
                 let started = response(&self.core.raft.snapshot(), &stack, trigger);
                 return Ok(v1::RehearsalResponse { warnings, ..started });
             }
