@@ -91,8 +91,7 @@ struct Monitor {
     record: PathBuf,
     is_failing: bool,
     pressure: policy::Pressure,
-    /// As last reported.
-    free_bytes: Option<u64>,
+    free: policy::FreeMemory,
     /// Kills on the whole host. The containers' cgroups are read only when this number changes.
     host_kills: u64,
     kills: BTreeMap<TaskId, Kills>,
@@ -133,10 +132,9 @@ impl Monitor {
         let limit = parent.limit().unwrap_or(total).min(total);
         let is_short = policy::is_short(usage.unreclaimable, limit, &read("/proc/pressure/memory"));
         let free = policy::free(usage.unreclaimable, limit, &meminfo);
-        self.free_bytes = free.map(|free| policy::free_to_report(free, self.free_bytes, limit));
         MemoryReport {
             has_pressure: self.pressure.sample(is_short),
-            free_bytes: self.free_bytes,
+            free_bytes: free.map(|free| self.free.sample(free, limit)),
             oom_kills: recent.take(MAX_FINDINGS).collect(),
         }
     }

@@ -39,10 +39,42 @@ pub(super) fn free(unreclaimable: u64, limit: u64, meminfo: &str) -> Option<u64>
 }
 
 /// The `reported` figure while it is close to `free`, because each change is a write to the replicated state.
-pub(super) fn free_to_report(free: u64, reported: Option<u64>, limit: u64) -> u64 {
+fn free_to_report(free: u64, reported: Option<u64>, limit: u64) -> u64 {
     let Some(reported) = reported else { return free };
     let tolerance = (free.min(reported) / 2).max(limit / 50);
     if free.abs_diff(reported) <= tolerance { reported } else { free }
+}
+
+/// The free memory as last reported. It falls at once, but rises only so often, so that a load that swings
+/// doesn't write to the replicated state all the time.
+#[derive(Debug, Default)]
+pub(super) struct FreeMemory {
+    reported: Option<u64>,
+    /// Each rise adds [`Self::RISE_COST`], and each sample takes 1 away.
+    debt: u32,
+}
+
+impl FreeMemory {
+    /// The samples between two rises in the long run: 5 minutes.
+    const RISE_COST: u32 = 60;
+    /// Several rises may follow each other quickly, as after some rehearsals in a row.
+    const MAX_DEBT: u32 = 4 * Self::RISE_COST;
+
+    /// Returns the figure to report.
+    pub(super) fn sample(&mut self, free: u64, limit: u64) -> u64 {
+        self.debt = self.debt.saturating_sub(1);
+        let next = free_to_report(free, self.reported, limit);
+        if let Some(reported) = self.reported
+            && next > reported
+        {
+            if self.debt > Self::MAX_DEBT {
+                return reported;
+            }
+            self.debt += Self::RISE_COST;
+        }
+        self.reported = Some(next);
+        next
+    }
 }
 
 /// Debounces shortages, because each change is a write to the replicated state.
@@ -119,6 +151,18 @@ mod tests {
         ] {
             assert_eq!(free_to_report(free, reported, 1000), expected, "{free} after {reported:?}");
         }
+    }
+
+    #[test]
+    fn swinging_free_memory_is_rarely_reported_and_never_too_high() {
+        let mut memory = FreeMemory::default();
+
+        let hour = Vec::from_iter(
+            [800, 100].repeat(360).into_iter().map(|free| memory.sample(free, 1000)),
+        );
+
+        assert!(hour.windows(2).filter(|pair| pair[0] != pair[1]).count() <= 36);
+        assert!(hour.chunks(2).all(|pair| pair[1] == 100));
     }
 
     #[test]
