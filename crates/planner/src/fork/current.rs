@@ -61,6 +61,13 @@ pub(crate) fn choose(
         }
     }
     let mut warnings = Vec::from_iter(freeze_warning(view, names.source, &sources));
+    if sources.iter().any(|source| source.node != sources[0].node) {
+        warnings.push(
+            "the data is on several nodes: if one is late for the freeze, their copies differ slightly \
+             in time, and `swarm volume inspect` says so"
+                .to_owned(),
+        );
+    }
     if !left_out.is_empty() {
         warnings.push(format!(
             "the fork gets no copy of {}, which none of its services mounts",

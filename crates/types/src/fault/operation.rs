@@ -185,8 +185,7 @@ faults! {
         FolderHasVolumes "host_folder_has_volumes" { path: String }
             => format!("host folder {path} contains the node's volumes"),
             "mount a volume in its place in an override file";
-        /// The copies for a fork would show different moments: a node was late for the freeze, a container
-        /// started during it, or a daemon restarted.
+        /// The copies for a fork would show different moments, because a daemon restarted during the copy.
         CopiesApart "copies_not_one_instant"
             => "the volumes could not be copied at one instant", "try again";
         /// A plain container mounts the volume. The managers can neither stop it nor move it.

@@ -256,7 +256,8 @@ pub struct Operation {
     pub node: NodeId,
     /// The `node` of each of its volumes, if they differ; otherwise empty. Each gets a job with its own volumes.
     pub nodes: Vec<NodeId>,
-    /// The result of this volume's node for the current phase, while other nodes still work.
+    /// The result of this volume's node for the current phase, while other nodes still work. While a fork's
+    /// restore is `Stopping`: a result of its copy that has warnings.
     pub reported: Option<PhaseResult>,
     /// Name of the other copy on `node`. For a cleanup, the id in its mark. Empty for a backup and a
     /// check.

@@ -42,14 +42,11 @@ pub(super) async fn copy(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     let taken = barrier::take(job, &sources, &staging).await;
     let Taken { mut snapshot, result, .. } = taken.map_err(without_backup_advice)?;
-    // The only warning is that the other nodes have copied another moment.
-    if !result.warnings.is_empty() {
-        return Err(JobFault::CopiesApart.into());
-    }
     for volume in &job.spec.volumes {
         publish(job, volume, &mut snapshot, &staging).await?;
     }
-    Ok(done(OperationPhase::Copying))
+    // As in a backup, it is only a warning if the other nodes have copied a slightly later moment.
+    Ok(PhaseResult { warnings: result.warnings, ..done(OperationPhase::Copying) })
 }
 
 fn source_of(volume: &Volume) -> Result<&RestoreSource, CopyFailure> {

@@ -110,7 +110,12 @@ fn done(
         OperationPhase::Finishing => Ok(running.switch(view, clock.now)),
         _ => {
             if kind.switches_copy() {
-                let mut decision = running.enter(OperationPhase::Stopping, clock.now);
+                // A node of a fork has missed the instant of the others.
+                let mut all = results.iter().map(|(_, result)| *result);
+                let late = all.find(|result| {
+                    running.operation.copies_live_data() && !result.warnings.is_empty()
+                });
+                let mut decision = running.enter(OperationPhase::Stopping, late, clock.now);
                 record_read(view, running, None, &mut decision);
                 return Ok(decision);
             }

@@ -11,7 +11,8 @@ use swarm_types::fault::{CopyFault, OperationFault, OperationWarning};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
-    MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, VolumeActivity,
+    MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, PhaseResult,
+    VolumeActivity,
 };
 use swarm_types::{
     Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Timestamp, Volume,
@@ -121,12 +122,18 @@ impl<'v> Running<'v> {
     }
 
     /// Begins the phase `Stopping` or `Finishing`. The services' downtime counts from the start of `Stopping`.
-    pub(super) fn enter(&self, phase: OperationPhase, now: ClusterTime) -> VolumeDecision {
+    /// The warnings of `result` become those of the outcome.
+    pub(super) fn enter(
+        &self,
+        phase: OperationPhase,
+        result: Option<&PhaseResult>,
+        now: ClusterTime,
+    ) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
             let stopping_since = operation.stopping_since.or(Some(now));
             let operation =
-                Operation { phase, stopping_since, reported: None, ..operation.clone() };
+                Operation { phase, stopping_since, reported: result.cloned(), ..operation.clone() };
             decision.set(volume, volume.activity.with(operation));
         }
         decision
@@ -232,6 +239,11 @@ impl<'v> Running<'v> {
     /// The outcome of a switch that happens now.
     fn switch_outcome(&self, view: &Snapshot, now: ClusterTime) -> OperationOutcome {
         let mut outcome = self.success(now);
+        if self.operation.copies_live_data()
+            && let Some(copied) = &self.operation.reported
+        {
+            outcome.warnings.extend(copied.warnings.iter().cloned());
+        }
         outcome.warnings.extend(failover::late_loss(view, self, now));
         let old_node = self.first.node.and_then(|node| view.node(&node));
         let was_out_of_service = old_node.is_none_or(|node| {

@@ -565,6 +565,27 @@ fn nodes_of_a_fork_freeze_together() {
     let view = rig.world.view();
     let last = view.volume_by_name(copies[0]).unwrap().operation().unwrap();
     assert_eq!(last.phase, OperationPhase::Copying);
+
+    // A late node doesn't fail the fork, but its warning is kept for the outcome.
+    let late = swarm_types::fault::OperationWarning::NotOneInstant { volumes: Vec::new() };
+    for (copy, warnings) in copies.iter().zip([vec![late.clone()], Vec::new()]) {
+        let view = rig.world.view();
+        let operation = view.volume_by_name(copy).unwrap().operation().unwrap();
+        let node = operation.node;
+        let name = operation.copy.clone();
+        let volumes =
+            vec![swarm_types::object::volume::ReportedVolume { name, ..Default::default() }];
+        let session = view.node(&node).unwrap().session.as_ref().unwrap().id;
+        rig.world.change(Change::ReportVolumes { node, session, volumes, pool: None });
+        let (pauses, age, snapshots) = Default::default();
+        let done = PhaseResult { phase: OperationPhase::Copying, pauses, age, snapshots, warnings };
+        report(&mut rig, copy, &JobReport::Done(done));
+    }
+
+    let view = rig.world.view();
+    let last = view.volume_by_name(copies[1]).unwrap().operation().unwrap();
+    assert_eq!(last.phase, OperationPhase::Stopping);
+    assert_eq!(last.reported.as_ref().unwrap().warnings, [late]);
 }
 
 #[test]
