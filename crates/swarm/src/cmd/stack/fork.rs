@@ -2,6 +2,7 @@
 //!
 //! The client only chooses the saved states for `--at` and `--snapshot`. The managers decide what a fork may do.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -9,6 +10,7 @@ use swarm_client::timeline::{Choice, Subject, Target, UnchangedReason};
 use swarm_client::{Client, Consistency};
 use swarm_types::Timestamp;
 use swarm_types::fork::{Fork, ForkRequest};
+use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::service::ServiceSpec;
 
 use crate::output::Printer;
@@ -56,6 +58,12 @@ impl ForkArgs {
         let fork = Fork { source: source.clone(), allows_outbound: self.allow_outbound };
         let Some(target) = self.target() else {
             anyhow::ensure!(!self.partial, "--partial needs --at or --snapshot");
+            if let Some(file) = written_file(services) {
+                anyhow::bail!(
+                    "cannot fork stack {source}: {file} is a single file with a writable bind, and a fork \
+                     copies only folders; mount it read-only (:ro), so that `swarm up` bundles it"
+                );
+            }
             announce(&fork, stack, out);
             // The managers choose what to copy, and name it in the plan.
             return Ok(Some(ForkRequest::of_current_data(fork)));
@@ -170,6 +178,14 @@ fn warnings_without(choice: &Choice, unmounted: &[String]) -> Vec<String> {
     warnings
 }
 
+/// The path of a writable bind that is a file on this host. The managers can't tell it from a folder, so the copy
+/// would fail only after they have created the fork.
+fn written_file(services: &[&ServiceSpec]) -> Option<String> {
+    let mut bound = services.iter().flat_map(|service| HostFolder::all(&service.task));
+    let file = bound.find(|bind| bind.is_writable && Path::new(&bind.path).is_file())?;
+    Some(file.path)
+}
+
 /// Says how to remove the volumes that a removed fork leaves behind. The removal has succeeded, so a failure
 /// to list them is ignored.
 pub(crate) async fn note_volumes(stack: &str, client: &Client, out: &mut Printer) {
@@ -188,7 +204,7 @@ mod tests {
     use swarm_client::VolumeSnapshot;
     use swarm_client::timeline::SavedState;
     use swarm_types::spec::container::ContainerSpec;
-    use swarm_types::spec::mount::Mount;
+    use swarm_types::spec::mount::{Mount, MountKind};
     use swarm_types::spec::task::TaskRuntime;
 
     use super::*;
@@ -205,6 +221,25 @@ mod tests {
         spec.annotations.name = name.to_owned();
         spec.task.runtime = TaskRuntime::Container(Box::new(container));
         spec
+    }
+
+    #[test]
+    fn only_a_writable_bind_of_a_file_stops_a_fork() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("init.sh");
+        std::fs::write(&file, "").unwrap();
+        for (path, read_only, stops) in [
+            (file.as_path(), false, true),
+            (file.as_path(), true, false),
+            (folder.path(), false, false),
+        ] {
+            let mut spec = service("f_db", path.to_str().unwrap());
+            let TaskRuntime::Container(container) = &mut spec.task.runtime else { panic!() };
+            container.mounts[0].kind = MountKind::Bind;
+            container.mounts[0].read_only = read_only;
+
+            assert_eq!(written_file(&[&spec]).is_some(), stops, "{path:?} {read_only}");
+        }
     }
 
     #[test]
