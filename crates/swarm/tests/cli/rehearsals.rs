@@ -50,7 +50,6 @@ fn passed_rehearsal_deploys_unless_it_is_a_dry_run() {
         shop.run("TAG=1 swarm up --rehearse");
         shop.run("TAG=2 swarm up --rehearse --dry-run");
         shop.run("swarm stack status --all shop");
-        // It may have to wait until the previous fork is removed.
         shop.run("TAG=2 swarm up --rehearse");
     });
 }

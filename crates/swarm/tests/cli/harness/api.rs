@@ -62,6 +62,11 @@ impl Api {
             "Images/Resolve" => reply(request, |request| self.resolve(&request)).await,
             "Tasks/CheckNode" => reply(request, |request| self.check_node(&request)).await,
             "Tasks/Logs" => reply(request, |request| self.logs(&request)).await,
+            // `logs` finds a task's log without its address.
+            "Tasks/ListLogs" => {
+                let none = |_: v1::ListLogsRequest| Ok(v1::ListLogsResponse::default());
+                reply(request, none).await
+            }
             // All images are in the registry, and all containers belong to tasks.
             "Images/ListCopies" => {
                 let none = |_: v1::ListCopiesRequest| Ok(v1::ListCopiesResponse::default());

@@ -179,6 +179,9 @@ impl Cluster {
         if let Some(deployment) = state.deployments().find(|it| it.status.state.is_active()) {
             return Err(format!("a deployment is active: {:?}", deployment.status));
         }
+        if let Some(rehearsal) = state.active_rehearsal() {
+            return Err(format!("a rehearsal is active: {rehearsal:?}"));
+        }
         let plan = swarm_planner::plan(state, Scope::All, &mut IdSource::system(), now);
         if !plan.groups.is_empty() {
             return Err(format!("the planner has work to do: {:?}", plan.why));

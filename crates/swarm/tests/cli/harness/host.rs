@@ -30,6 +30,8 @@ pub(super) struct Host {
     registry: Registry,
     link: ManagerLink,
     containers: watch::Sender<BTreeMap<TaskId, Container>>,
+    /// The output of each task that has started. It outlives the container.
+    logs: watch::Sender<BTreeMap<TaskId, Vec<String>>>,
     /// Stays locked during a report, so that reports arrive in order.
     disk: Mutex<Disk>,
 }
@@ -49,7 +51,13 @@ enum State {
 
 impl Host {
     pub(super) fn new(registry: Registry, link: ManagerLink) -> Self {
-        Self { registry, link, containers: watch::Sender::default(), disk: Mutex::default() }
+        Self {
+            registry,
+            link,
+            containers: watch::Sender::default(),
+            logs: watch::Sender::default(),
+            disk: Mutex::default(),
+        }
     }
 
     pub(super) fn is_running(&self, task: TaskId) -> bool {
@@ -58,8 +66,7 @@ impl Host {
 
     /// The log of a task's container; `None` unless it has started on this host.
     pub(super) fn log(&self, task: TaskId) -> Option<Vec<String>> {
-        let container = self.container(task).ok()?;
-        (container.state != State::Created).then_some(container.image.log)
+        self.logs.borrow().get(&task).cloned()
     }
 
     fn container(&self, task: TaskId) -> Result<Container, ExecError> {
@@ -181,6 +188,7 @@ impl Executor for Host {
                 disk.write(&volume.mount.name);
             }
         }
+        self.logs.send_modify(|logs| drop(logs.insert(task.id, image.log.clone())));
         self.set_state(task.id, image.exit_code.map_or(State::Running, State::Exited));
         Ok(PID)
     }
