@@ -39,8 +39,6 @@ pub enum SnapshotReason {
     Periodic,
     /// A migration or a new image was about to start.
     Release,
-    /// A user asked for it.
-    Manual,
     /// A restore set this state aside.
     Replaced,
     /// A user removed the volume.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use swarm_types::Timestamp;
-use swarm_types::history::SnapshotReason::{Manual, Periodic, Release};
+use swarm_types::history::SnapshotReason::{Periodic, Release};
 
 use super::{SavedState, StateKind, Target, Timeline};
 
@@ -32,7 +32,7 @@ impl Timeline {
         // A backup, an old copy, or the state of a replaced or removed volume is selected by its id.
         let by_id = listed
             .iter()
-            .filter(|state| !matches!(state.kind, StateKind::History(Periodic | Release | Manual)));
+            .filter(|state| !matches!(state.kind, StateKind::History(Periodic | Release)));
         if let Some(state) = by_id.max_by_key(|state| state.until) {
             return Some(Target::Id(state.moment().to_owned()));
         }

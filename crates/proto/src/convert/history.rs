@@ -7,7 +7,7 @@ use swarm_types::history::{
 use crate::codec::{mirror, words};
 
 words! {
-    SnapshotReason { Periodic, Release, Manual, Replaced, Removed }
+    SnapshotReason { Periodic, Release, Replaced, Removed }
     SourceKind { Local, Backup, Current, Folder }
 }
 

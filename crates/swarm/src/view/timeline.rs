@@ -14,7 +14,6 @@ use crate::output::{List, ListKind, Printer, Row};
 pub(crate) const KINDS: &str = "Kinds:
   periodic  History, taken every minute and thinned later; needs the label swarm.volume.history
   release   History, taken before a release
-  manual    History, taken on request
   replaced  History, set aside by a restore
   removed   History, taken when the volume was removed
   old copy  Left on a node by a restore, a failover, a reset or a move

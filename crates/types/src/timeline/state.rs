@@ -56,7 +56,6 @@ impl StateKind {
         match self {
             Self::History(SnapshotReason::Periodic) => "periodic",
             Self::History(SnapshotReason::Release) => "release",
-            Self::History(SnapshotReason::Manual) => "manual",
             Self::History(SnapshotReason::Replaced) => "replaced",
             Self::History(SnapshotReason::Removed) => "removed",
             Self::OldCopy => "old copy",

@@ -168,7 +168,6 @@ const fn words(kind: StateKind) -> (&'static str, &'static str) {
     match kind {
         StateKind::History(SnapshotReason::Periodic) => ("Snapshot", ""),
         StateKind::History(SnapshotReason::Release) => ("Restore point", "before a release"),
-        StateKind::History(SnapshotReason::Manual) => ("Restore point", "on request"),
         StateKind::History(SnapshotReason::Replaced) => ("Restore point", "before a restore"),
         StateKind::History(SnapshotReason::Removed) => ("Restore point", "before a removal"),
         StateKind::OldCopy => ("Old copy", "replaced"),

@@ -41,8 +41,6 @@ async fn keep(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let Taken { mut snapshot, span, result } = barrier::take(job, &sources, &staging).await?;
     // A restore point doesn't delay the switch to another copy.
     job.sources().await?;
-    let reason =
-        if job.operation.is_scheduled { SnapshotReason::Release } else { SnapshotReason::Manual };
     for volume in &job.spec.volumes {
         let staged = snapshot.snapshots.remove(volume.name());
         let staged = staged.ok_or_else(|| CopyFailure::bug("a snapshot is missing"))?;
@@ -52,7 +50,7 @@ async fn keep(job: &Job) -> Result<PhaseResult, CopyFailure> {
             name: volume.name().to_owned(),
             stack: volume.stack.clone(),
             generation: volume.generation,
-            reason,
+            reason: SnapshotReason::Release,
             taken_at: *span.start(),
             completed_at: *span.end(),
             revision: volume.operation().and_then(|it| it.data_revision),

@@ -1,7 +1,6 @@
 //! Why an operation on volumes cannot be started or cancelled.
 
 use swarm_types::fault::OperationFault;
-use swarm_types::volume_policy::HISTORY_LABEL;
 use swarm_types::{OperationId, Refusal};
 
 /// Why a request to start or cancel an operation is refused.
@@ -62,18 +61,12 @@ pub enum OperationRefusal {
         /// The volume's name.
         volume: String,
     },
-    /// A restore point names a volume.
-    #[error("a restore point covers a stack, not one volume")]
-    PointOfVolume,
+    /// A user asks for a restore point.
+    #[error("only a release takes a restore point")]
+    RequestedPoint,
     /// The request names nothing to work on.
-    #[error("name a volume, or a stack for a backup or a restore point")]
+    #[error("name a volume, or a stack for a backup")]
     NoSubject,
-    /// Another restore point is being taken.
-    #[error("stack {stack} is taking another restore point: try again shortly")]
-    PointInProgress {
-        /// The stack's name.
-        stack: String,
-    },
     /// All of the stack's data is left out.
     #[error("{}", .omissions.join("; "))]
     AllOmitted {
@@ -86,17 +79,6 @@ pub enum OperationRefusal {
         /// The stack's name.
         stack: String,
     },
-    /// No volume can take part in a restore point.
-    #[error(
-        "no volume of stack {stack} has history: add the label {HISTORY_LABEL}{notes}",
-        notes = foreign_notes(.foreign)
-    )]
-    NoHistory {
-        /// The stack's name.
-        stack: String,
-        /// The volumes of other stacks that it mounts.
-        foreign: Vec<String>,
-    },
     /// The state would refuse the new volumes.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -106,9 +88,4 @@ impl From<OperationFault> for OperationRefusal {
     fn from(fault: OperationFault) -> Self {
         Self::Fault(Box::new(fault))
     }
-}
-
-fn foreign_notes(volumes: &[String]) -> String {
-    let note = |volume: &String| format!("; volume {volume} doesn't belong to this stack");
-    Vec::from_iter(volumes.iter().map(note)).concat()
 }

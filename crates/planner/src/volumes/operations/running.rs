@@ -329,9 +329,10 @@ pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivi
         if operation.kind == OperationKind::Backup {
             activity.backup_group = operation.group;
         }
-        // The leader schedules a restore point only for a release, which then shows the warning.
-        let is_for_release = operation.kind == OperationKind::Snapshot && operation.is_scheduled;
-        if is_for_release && let Some(point) = &mut activity.release_point {
+        // The release shows the warning of its restore point.
+        if operation.kind == OperationKind::Snapshot
+            && let Some(point) = &mut activity.release_point
+        {
             point.warning = restore_point_warning(volume, outcome);
         }
     }

@@ -154,8 +154,11 @@ pub fn start_operation(
     if texts.iter().any(is_invalid) {
         return Err(OperationRefusal::InvalidName);
     }
-    // A request without a volume is for the whole stack, and so is every restore point.
-    if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
+    if request.kind == OperationKind::Snapshot {
+        return Err(OperationRefusal::RequestedPoint);
+    }
+    // A request without a volume is for the whole stack.
+    if request.volume.is_empty() {
         return whole_stack::start(view, request, now);
     }
     match view.volume_by_name(&request.volume) {

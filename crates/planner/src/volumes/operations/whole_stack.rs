@@ -1,4 +1,4 @@
-//! Chooses the volumes for a stack's backup, and for the restore point that a user asks for.
+//! Chooses the volumes for a stack's backup.
 //!
 //! A user's request covers everything or is refused. A schedule takes along only the groups that are ready,
 //! and after a failure each group is saved separately. So one broken volume costs no other its backup.
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::object::volume_operation::OperationKind::{self, Backup};
+use swarm_types::object::volume_operation::OperationKind::Backup;
 use swarm_types::{ClusterTime, Volume};
 
 use super::budget;
@@ -21,29 +21,23 @@ use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::writers::{WHY_UNTRACKED, untracked_in};
 
-/// Starts a user's backup or restore point of `request.stack`.
+/// Starts a user's backup of `request.stack`.
 pub(super) fn start(
     view: &Snapshot,
     request: &OperationRequest,
     now: ClusterTime,
 ) -> Result<VolumeDecision, OperationRefusal> {
     let stack = request.stack.as_str();
-    // The caller sends a request with a volume here only if it asks for a restore point, which needs a stack.
-    if !request.volume.is_empty() {
-        return Err(OperationRefusal::PointOfVolume);
-    }
-    let covers_stack = matches!(request.kind, Backup | OperationKind::Snapshot);
-    if stack.is_empty() || !covers_stack {
+    if stack.is_empty() || request.kind != Backup {
         return Err(OperationRefusal::NoSubject);
     }
     let (point, warnings) = choose_volumes(view, request, now)?;
     let volumes = point.volumes();
     if volumes.is_empty() {
-        return Err(nothing_to_save(view, request, &warnings));
-    }
-    let is_restore_point = request.kind == OperationKind::Snapshot;
-    if is_restore_point && volumes.iter().any(|volume| volume.activity.snapshot.is_some()) {
-        return Err(OperationRefusal::PointInProgress { stack: stack.to_owned() });
+        if warnings.is_empty() {
+            return Err(OperationRefusal::NoVolumes { stack: stack.to_owned() });
+        }
+        return Err(OperationRefusal::AllOmitted { omissions: warnings });
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
@@ -65,16 +59,11 @@ fn choose_volumes<'v>(
     now: ClusterTime,
 ) -> Result<(Point<'v>, Vec<String>), OperationRefusal> {
     let stack = request.stack.as_str();
-    let is_backup = request.kind == Backup;
     let mut point = Point::default();
     let mut omitted = Vec::new();
     for volume in volumes_of(view, stack) {
         // It came along with another volume of its group.
         if point.has(volume) {
-            continue;
-        }
-        // A restore point covers only the groups with history.
-        if !is_backup && volume.history().is_none() {
             continue;
         }
         match omission(view, stack, volume) {
@@ -87,37 +76,11 @@ fn choose_volumes<'v>(
     for (volume, why) in omitted.into_iter().filter(|(volume, _)| !point.has(volume)) {
         warnings.push(format!("volume {} is not saved: {why}", volume.name()));
     }
-    if is_backup {
-        for data in untracked_in(view, stack) {
-            warnings.push(format!("{data} is not saved: {WHY_UNTRACKED}"));
-        }
-        warnings.extend(Ephemeral::in_stack(view, stack).iter().map(Ephemeral::not_saved));
+    for data in untracked_in(view, stack) {
+        warnings.push(format!("{data} is not saved: {WHY_UNTRACKED}"));
     }
+    warnings.extend(Ephemeral::in_stack(view, stack).iter().map(Ephemeral::not_saved));
     Ok((point, warnings))
-}
-
-/// The refusal of a request that covers no volume. The `warnings` name the data that it left out.
-fn nothing_to_save(
-    view: &Snapshot,
-    request: &OperationRequest,
-    warnings: &[String],
-) -> OperationRefusal {
-    let stack = &request.stack;
-    if !warnings.is_empty() {
-        return OperationRefusal::AllOmitted { omissions: warnings.to_vec() };
-    }
-    if request.kind == Backup {
-        return OperationRefusal::NoVolumes { stack: stack.to_owned() };
-    }
-    no_history(view, stack)
-}
-
-/// The refusal of a restore point for a stack without history. It names the mounted volumes that the stack doesn't
-/// own, because adding the history label to those wouldn't help.
-fn no_history(view: &Snapshot, stack: &str) -> OperationRefusal {
-    let foreign = volumes_of(view, stack).into_iter().filter(|volume| volume.stack != stack);
-    let foreign = foreign.map(|volume| volume.name().to_owned()).collect();
-    OperationRefusal::NoHistory { stack: stack.to_owned(), foreign }
 }
 
 /// The volumes that the stack owns or its tasks mount, sorted by name.

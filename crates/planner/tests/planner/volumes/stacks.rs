@@ -58,7 +58,12 @@ fn release(rig: &mut Rig) -> ServiceId {
 fn each_phase_waits_for_all_nodes() {
     for kind in [Backup, Snapshot] {
         let mut rig = shop(HISTORY_LABEL, "1h");
-        save(&mut rig, kind).unwrap();
+        if kind == Backup {
+            save(&mut rig, kind).unwrap();
+        } else {
+            release(&mut rig);
+            rig.wait(SECOND);
+        }
         let id = rig.operation("pg").id;
 
         for phase in [Preparing, Freezing, Copying] {
@@ -104,7 +109,7 @@ fn backup_of_a_fast_node_is_as_old_as_that_of_the_slowest() {
 #[test]
 fn second_of_two_simultaneous_reports_must_be_repeated() {
     let mut rig = shop(HISTORY_LABEL, "1h");
-    save(&mut rig, Snapshot).unwrap();
+    save(&mut rig, Backup).unwrap();
     let id = rig.operation("pg").id;
     let view = rig.world.view();
 
@@ -125,19 +130,16 @@ fn second_of_two_simultaneous_reports_must_be_repeated() {
 }
 
 #[test]
-fn restore_point_neither_waits_for_nor_delays_other_operations() {
+fn restore_point_neither_waits_for_nor_cancels_a_backup() {
     let mut rig = shop(HISTORY_LABEL, "1h");
-    rig.begin(Move, "pg", Some(2));
-    rig.work();
-    rig.run();
     rig.begin(Backup, "files", None);
 
-    save(&mut rig, Snapshot).unwrap();
+    release(&mut rig);
+    rig.wait(SECOND);
 
-    assert_has(&save(&mut rig, Snapshot).unwrap_err(), "another restore point");
-    rig.work();
-    assert!(rig.activity("pg").snapshot.is_some());
-    assert_eq!([rig.error("pg", Move), rig.error("files", Backup)], [""; 2]);
+    assert!(rig.activity("files").snapshot.is_some());
+    rig.finish();
+    assert_eq!([rig.error("files", Snapshot), rig.error("files", Backup)], [""; 2]);
 }
 
 #[test]
@@ -162,7 +164,7 @@ fn request_names_what_it_leaves_out_and_is_refused_without_a_node() {
     });
     rig.run();
 
-    assert_has(&save(&mut rig, Snapshot).unwrap_err(), HISTORY_LABEL);
+    assert_has(&save(&mut rig, Snapshot).unwrap_err(), "only a release");
     assert_has(&save(&mut rig, Backup).unwrap()[0], "volume tmp is not saved");
     rig.finish();
     rig.world.down(rig.nodes[1]);

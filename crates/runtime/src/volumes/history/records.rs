@@ -156,7 +156,6 @@ impl StoredSnapshot {
 enum StoredReason {
     Periodic,
     Release,
-    Manual,
     Replaced,
     Removed,
 }

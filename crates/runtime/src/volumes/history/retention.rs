@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_types::fault::CopyFault;
 use swarm_types::history::HistorySnapshot;
 use swarm_types::history::MIN_SET_ASIDE;
-use swarm_types::history::SnapshotReason::{Manual, Periodic, Release, Removed, Replaced};
+use swarm_types::history::SnapshotReason::{Periodic, Release, Removed, Replaced};
 use swarm_types::{OperationId, Timestamp};
 
 const MINUTE: u64 = 60;
@@ -120,7 +120,7 @@ fn competes(own: &HistorySnapshot, offered: &HistorySnapshot, now: Timestamp) ->
         _ if own.id == offered.id => true,
         Periodic => is_alike && shares_step(own.taken_at, offered.taken_at, now),
         Replaced | Removed => is_alike,
-        Release | Manual => false,
+        Release => false,
     }
 }
 
@@ -162,5 +162,5 @@ pub(super) fn wanted(
 
 /// False for a state that exists nowhere else, because a restore or a removal has set it aside.
 pub(super) fn gives_way(snapshot: &HistorySnapshot) -> bool {
-    matches!(snapshot.reason, Periodic | Release | Manual)
+    matches!(snapshot.reason, Periodic | Release)
 }

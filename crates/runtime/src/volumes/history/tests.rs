@@ -8,7 +8,7 @@ use std::time::Duration;
 use swarm_disk::Space;
 use swarm_pool::{Pressure, Usage};
 use swarm_types::fault::CopyFault;
-use swarm_types::history::SnapshotReason::{self, Manual, Periodic, Release, Removed, Replaced};
+use swarm_types::history::SnapshotReason::{self, Periodic, Release, Removed, Replaced};
 use swarm_types::history::{HistorySnapshot, StackRevision};
 use swarm_types::object::space::HolderKind;
 use swarm_types::object::volume::CopyMark;
@@ -88,8 +88,7 @@ fn state_that_a_restore_set_aside_stays_for_a_day_despite_a_shorter_period() {
 
 #[test]
 fn restore_points_and_other_generations_are_not_thinned_but_expire() {
-    let mut all =
-        Vec::from([Release, Periodic, Release, Manual, Replaced, Removed].map(|it| taken(it, 1)));
+    let mut all = Vec::from([Release, Periodic, Release, Replaced, Removed].map(|it| taken(it, 1)));
     all.push(HistorySnapshot { generation: 3, ..taken(Periodic, 1) });
 
     assert_eq!(expired(&all, DAY, minute(0)).len(), 0, "the clock went back");
@@ -100,10 +99,10 @@ fn restore_points_and_other_generations_are_not_thinned_but_expire() {
 #[test]
 fn neither_a_flood_nor_a_reused_id_displaces_a_snapshot() {
     let flood = |reason| (0..MAX_PER_REASON).map(move |_| taken(reason, 1));
-    let all = Vec::from_iter(flood(Manual).chain(flood(Periodic)));
+    let all = Vec::from_iter(flood(Release).chain(flood(Periodic)));
     for (new, refusal) in [
-        (taken(Manual, 2), "too_many_snapshots"),
-        (taken(Release, 2), ""),
+        (taken(Release, 2), "too_many_snapshots"),
+        (taken(Replaced, 2), ""),
         (taken(Periodic, 2), ""),
         (HistorySnapshot { id: all[0].id, ..taken(Replaced, 2) }, "snapshot_exists"),
     ] {
@@ -129,8 +128,7 @@ fn shorter_label_applies_at_once_but_a_split_group_keeps_its_period_once_more() 
 
 #[test]
 fn receiver_wants_only_what_it_lacks_and_would_keep() {
-    let mut own = vec![taken(Periodic, 1801), taken(Replaced, 1801)];
-    own.extend((0..MAX_PER_REASON).map(|_| taken(Manual, 1801)));
+    let own = vec![taken(Periodic, 1801), taken(Replaced, 1801)];
     for (offered, is_wanted) in [
         (taken(Periodic, 1999), true),
         (taken(Periodic, 1810), true),
@@ -141,7 +139,6 @@ fn receiver_wants_only_what_it_lacks_and_would_keep() {
         (HistorySnapshot { generation: 1, ..taken(Replaced, 1700) }, true),
         (taken(Release, 500), false),
         (taken(Release, 2100), false),
-        (taken(Manual, 1999), false),
         (taken(Removed, 1999), false),
         (HistorySnapshot { id: own[0].id, ..taken(Periodic, 1999) }, false),
     ] {
@@ -149,6 +146,8 @@ fn receiver_wants_only_what_it_lacks_and_would_keep() {
 
         assert_eq!(ids.contains(&offered.id), is_wanted, "{offered:?}");
     }
+    let flood = Vec::from_iter((0..MAX_PER_REASON).map(|_| taken(Release, 1801)));
+    assert!(wanted(flood, vec![taken(Release, 1999)], DAY, minute(2000)).is_empty());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarm_pool::{Pressure, Usage};
 use swarm_types::history::HistorySnapshot;
-use swarm_types::history::SnapshotReason::{Manual, Periodic, Release};
+use swarm_types::history::SnapshotReason::{Periodic, Release};
 use swarm_types::{OperationId, Timestamp};
 
 use super::retention::gives_way;
@@ -131,7 +131,7 @@ pub(super) fn expendable(all: &[HistorySnapshot], keep: Keep) -> BTreeSet<Operat
             going.remove(&snapshot.id);
         }
     }
-    for reason in [Periodic, Release, Manual] {
+    for reason in [Periodic, Release] {
         if let Some(newest) = all.iter().rfind(|it| it.reason == reason) {
             going.remove(&newest.id);
         }

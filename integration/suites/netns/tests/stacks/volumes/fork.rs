@@ -138,7 +138,6 @@ fn story_fork_has_the_data_and_reaches_no_other_stack() {
     for deploy in ["up -p trial", "stack deploy -c compose.yaml trial"] {
         rig.refuses(&format!("{deploy} --data-from shop"), "needs a new stack");
     }
-    assert!(!rig.swarm("stack snapshots shop").ok().contains("manual"));
 
     let rows = |stack| rig.in_database(stack, "busybox wget -qO- http://db/rows");
     rig.in_database("rescue", "echo forked >>/data/rows");

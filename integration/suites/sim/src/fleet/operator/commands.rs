@@ -43,8 +43,7 @@ impl Fleet {
                 self.label_history();
                 return Ok(());
             }
-            ["stack", "backup"] => return Ok(self.save_stack(STACK, OperationKind::Backup)?),
-            ["stack", "snapshot"] => return Ok(self.save_stack(STACK, OperationKind::Snapshot)?),
+            ["stack", "backup"] => return Ok(self.back_up_stack(STACK)?),
             ["stack", "mark"] => {
                 self.mark_moment(STACK);
                 return Ok(());

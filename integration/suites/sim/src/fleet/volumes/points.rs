@@ -56,9 +56,9 @@ impl Fleet {
         }
     }
 
-    /// Starts a backup or a restore point of a stack.
-    pub(crate) fn save_stack(&mut self, stack: &str, kind: OperationKind) -> Result<(), String> {
-        let mut request = OperationRequest::new(self.cluster.ids.draw(), kind, "");
+    /// Starts a backup of a stack.
+    pub(crate) fn back_up_stack(&mut self, stack: &str) -> Result<(), String> {
+        let mut request = OperationRequest::new(self.cluster.ids.draw(), OperationKind::Backup, "");
         stack.clone_into(&mut request.stack);
         let view = self.cluster.view();
         let decision = start_operation(&view, &request, &mut self.cluster.ids, self.cluster.now)
