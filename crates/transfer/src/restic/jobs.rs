@@ -13,6 +13,7 @@ use super::run::{self, Access, Run};
 use super::snapshot::{self, BACKUP_TAG, BYTES_TAG, FILES_TAG};
 use super::{BackupOptions, DATA, Reading, Repository, Snapshot, Tags, expired, folder, unchanged};
 use crate::sandbox::Sandbox;
+use crate::space::{Usage, check_space};
 use crate::{Error, changes};
 
 /// `--force` reads every file. Their times prove that they are unchanged only as in [`unchanged`].
@@ -270,14 +271,20 @@ impl Repository {
     ///
     /// [`Error::Invalid`] if the folder is not empty. [`Error::IncompleteSnapshot`] if the snapshot
     /// lacks files. [`Error::NoSnapshot`] if the id is not that of a volume's snapshot.
-    /// [`Error::Program`] if a file cannot be written. Otherwise as [`Self::check`]. The folder may
-    /// then hold a part of the files.
+    /// [`Error::NoSpace`] or [`Error::NoInodes`] if the disk fills up, and [`Error::Program`] if a
+    /// file cannot be written for another reason. Otherwise as [`Self::check`]. The folder may then
+    /// hold a part of the files.
     pub async fn restore(&self, snapshot: &str, folder: &Path) -> Result<(), Error> {
         crate::archive::require_empty(folder).await?;
         let expected = self.require_volume(snapshot).await?;
         let sparse = run::restores_holes(self).await?.then_some("--sparse");
         let run = self.restic(Sandbox::default().write(folder, DATA), Access::Read)?;
-        run.args(["restore", "--target=/", snapshot]).args(sparse).finish().await?;
+        let restored = run.args(["restore", "--target=/", snapshot]).args(sparse).finish().await;
+        // Other writers may have filled the disk meanwhile, which says nothing about the backup.
+        if matches!(restored, Err(Error::Program { .. })) {
+            check_space(folder, Usage::default())?;
+        }
+        restored?;
         let files = changes::check_and_count(folder, Path::new("")).await?;
         if files >= expected {
             return Ok(());
