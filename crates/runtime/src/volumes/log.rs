@@ -171,6 +171,7 @@ impl Log {
         let target = File::open(&plain)?;
         mirror::update(record.token, &source, &target)?;
         mirror::forget(record.token);
+        mirror::fill_holes(&plain)?;
         syncfs(&target)?;
         proceed()?;
         private_folder(&place.spare().join(&place.copy_name))?;

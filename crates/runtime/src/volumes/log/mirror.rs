@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{MetadataExt, fchown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{
-    Mode, OFlags, ResolveFlags, XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr, openat,
-    openat2,
+    Mode, OFlags, ResolveFlags, SeekFrom, XattrFlags, fgetxattr, flistxattr, fremovexattr,
+    fsetxattr, openat, openat2, seek,
 };
 use rustix::io::Errno;
 
@@ -123,6 +123,33 @@ pub(super) fn touch(top: &Path) -> io::Result<()> {
         if found.is_file() {
             fs::set_permissions(path_of(&handle), found.permissions())?;
         }
+    }
+    Ok(())
+}
+
+/// Writes the zeros that [`update`] has skipped in a new directory `top`, which no container has seen.
+///
+/// Databases fill their log files in advance, because a write into a hole also commits the file system's journal.
+/// That doubles the flushes of each commit.
+pub(super) fn fill_holes(top: &Path) -> io::Result<()> {
+    for path in states(top)?.into_keys() {
+        let path = top.join(path);
+        let found = path.symlink_metadata()?;
+        if !found.is_file() {
+            continue;
+        }
+        let mut target = File::options().write(true).open(&path)?;
+        let mut end = 0;
+        while end < found.len() {
+            let hole = seek(&target, SeekFrom::Hole(end))?;
+            end = match seek(&target, SeekFrom::Data(hole)) {
+                Err(Errno::NXIO) => found.len(),
+                data => data?,
+            };
+            seek(&target, SeekFrom::Start(hole))?;
+            io::copy(&mut io::repeat(0).take(end - hole), &mut target)?;
+        }
+        target.set_modified(found.modified()?)?;
     }
     Ok(())
 }

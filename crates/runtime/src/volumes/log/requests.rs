@@ -194,7 +194,9 @@ impl Log {
             return Ok(());
         }
         let size = size::measure(&self.files.join(wanted), Instant::now() + MEASURE_TIMEOUT);
-        let needed = size.ok_or(ErrorKind::TimedOut)?.disk.saturating_add(reserve);
+        let size = size.ok_or(ErrorKind::TimedOut)?;
+        // Holes are filled outside the pool.
+        let needed = size.disk.max(size.content).saturating_add(reserve);
         if Space::of(&self.folder)?.is_some_and(|space| space.free < needed) {
             return Err(ErrorKind::StorageFull.into());
         }

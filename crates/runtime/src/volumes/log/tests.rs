@@ -180,6 +180,20 @@ fn attributes_survive_a_split_a_snapshot_and_a_join() {
 
 #[test]
 #[ignore = "needs root"]
+fn log_outside_the_pool_has_no_holes() {
+    let rig = Rig::new();
+    rig.sh("cd db/wal; for part in a b; do echo $part; head -c 1000000 /dev/zero; done >2");
+    let before = rig.sh("cksum db/wal/2; stat -c %y db/wal/2");
+
+    rig.start(WAL);
+
+    let found = rig.volume.mountpoint.join("db/wal/2").metadata().unwrap();
+    assert!(found.blocks() * 512 >= found.len(), "{} blocks", found.blocks());
+    assert_eq!(rig.sh("cksum db/wal/2; stat -c %y db/wal/2"), before);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn missing_mount_leaves_no_log_and_is_made_again() {
     let rig = Rig::new();
     rig.start(WAL);
