@@ -72,8 +72,8 @@ pub static CALLS: &[Call] = &[
             cx.authorize(Change(&it.stack))
         })),
     Call::new("Control/StartRehearsal", Deployer)
-        .audit(|_, bytes| of(bytes, |it: v1::StartRehearsalRequest| {
-            audit::deploy(it.stack, it.data.is_none())
+        .audit(|names, bytes| of(bytes, |it: v1::StartRehearsalRequest| {
+            names.stack(it.stack).with(if it.data.is_none() { "dry run" } else { "" })
         }))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::StartRehearsalRequest| {
             cx.authorize(Change(&it.stack))

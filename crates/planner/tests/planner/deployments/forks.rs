@@ -73,7 +73,11 @@ fn with_service(mut stack: StackSpec, key: &str, mount: &str) -> StackSpec {
 /// Commits a node's report on the restore of a fork's volume.
 fn report(rig: &mut Rig, volume: &str, report: &JobReport) {
     let view = rig.world.view();
-    let copy = view.volume_by_name(volume).unwrap().operation().unwrap();
+    let copy = view
+        .volume_by_name(volume)
+        .expect("a running restore")
+        .operation()
+        .expect("a running restore");
     let decision = report_job(&view, copy.node, copy.id, report, &mut rig.ids, rig.world.clock());
     rig.world.change_all(decision.changes);
 }

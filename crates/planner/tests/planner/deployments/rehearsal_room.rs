@@ -27,7 +27,12 @@ fn database(stack: &str, gib: i64) -> StackSpec {
 }
 
 fn home(rig: &Rig) -> NodeId {
-    rig.world.view().volume_by_name("s_data").unwrap().node.unwrap()
+    rig.world
+        .view()
+        .volume_by_name("s_data")
+        .expect("the scenario has it")
+        .node
+        .expect("the scenario has it")
 }
 
 fn describe(rig: &mut Rig, edit: impl FnOnce(&mut NodeDescription)) {
@@ -37,11 +42,11 @@ fn describe(rig: &mut Rig, edit: impl FnOnce(&mut NodeDescription)) {
 
 fn report_tight_pool(rig: &mut Rig) {
     let view = rig.world.view();
-    let node = view.node(&home(rig)).unwrap();
+    let node = view.node(&home(rig)).expect("the scenario has it");
     let pool = PoolReport { size: 9 << 30, used: 8 << 30, is_tight: true, ..PoolReport::default() };
     rig.world.change(Change::ReportVolumes {
         node: node.id,
-        session: node.session.as_ref().unwrap().id,
+        session: node.session.as_ref().expect("the scenario has it").id,
         volumes: node.volumes.clone(),
         pool: Some(Box::new(pool)),
     });
@@ -184,7 +189,8 @@ fn fork_gives_up_a_gpu_that_another_task_waits_for() {
 
 #[test]
 fn backup_is_restored_on_the_standby_node_if_that_can_take_it() {
-    let cases: [(fn(&mut World, NodeId), bool); 3] = [
+    type Edit = fn(&mut World, NodeId);
+    let cases: [(Edit, bool); 3] = [
         (|_, _| {}, true),
         (World::down, false),
         (|world, node| world.up_as(node, |node| node.host.has_memory_pressure = true), false),
@@ -222,13 +228,19 @@ fn backup_is_restored_on_the_standby_node_if_that_can_take_it() {
 fn add_standby_copy(rig: &mut Rig, taken_at: ClusterTime) -> (NodeId, CopyId) {
     let node = rig.world.node();
     let view = rig.world.view();
-    let volume = view.volume_by_name("s_data").unwrap();
+    let volume = view.volume_by_name("s_data").expect("the scenario has it");
     let name = "s_data.standby-1".to_owned();
     let id: CopyId = rig.ids.draw();
     let mark = Some(CopyMark { volume: volume.id, generation: 0, id, revision: 0 });
     rig.world.change(Change::ReportVolumes {
         node,
-        session: view.node(&node).unwrap().session.as_ref().unwrap().id,
+        session: view
+            .node(&node)
+            .expect("the scenario has it")
+            .session
+            .as_ref()
+            .expect("the scenario has it")
+            .id,
         volumes: vec![ReportedVolume { name: name.clone(), mark, ..ReportedVolume::default() }],
         pool: None,
     });

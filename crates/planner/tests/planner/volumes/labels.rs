@@ -57,7 +57,7 @@ fn verification_of_a_volume_without_a_stack_is_refused_by_name() {
     swarm_types::labels::derive(&mut new);
     rig.label("pg", labels[0].0, labels[0].1).expect("it is valid");
 
-    let by_mount = review_volumes(&view, db, Some(old), &new).err().expect("it is refused");
+    let by_mount = review_volumes(&view, db, Some(old), &new).expect_err("it is refused");
     let by_command = rig.label("pg", labels[1].0, labels[1].1).unwrap_err();
 
     for refusal in [by_mount.to_string(), by_command] {
