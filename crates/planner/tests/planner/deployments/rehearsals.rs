@@ -474,7 +474,8 @@ fn deployer_has_no_right_to_the_fork_of_an_admin() {
     rig.begin_rehearsal(Trigger::Release);
     rig.rehearse_until(Phase::Ready);
     let mut rig = as_deployer(rig);
-    let (id, origin) = (rig.rehearsal().id, rig.origin());
+    let id = rig.rehearsal().id;
+    let origin = rig.origin();
 
     let release = swarm_planner::DeployPlan::default();
     let sent = rig.with_context(|cx, ids| rehearse_release(cx, id, "s", &release, origin, ids));
