@@ -104,7 +104,10 @@ pub(crate) fn start(
     now: ClusterTime,
 ) -> Result<VolumeDecision, OperationRefusal> {
     let (states, warnings) = if request.wants_current_data() {
-        current::choose(view, Names { fork: stack, source: &request.fork.source })?
+        let names = Names { fork: stack, source: &request.fork.source };
+        let (sources, warnings) = current::choose(view, names)?;
+        current::check_budget(view, &sources, now)?;
+        (sources, warnings)
     } else {
         (request.states.clone(), Vec::new())
     };

@@ -16,10 +16,11 @@ use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::text::format_duration;
 use swarm_types::volume_names::{PLACEHOLDER, derived_prefix};
 use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, PLAIN_MAX_PAUSE};
-use swarm_types::{NodeId, Service, Volume};
+use swarm_types::{ClusterTime, NodeId, Service, Volume};
 
 use super::names::Names;
 use crate::facts::isolation::may_name;
+use crate::plan::disruption::check_fork_copy;
 use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL};
 use crate::volumes::folders::Home;
 use crate::volumes::operations::restore::{current_source, max_pause};
@@ -61,6 +62,16 @@ pub(crate) fn choose(
         }
     }
     let mut warnings = Vec::from_iter(freeze_warning(view, names.source, &sources));
+    for service in view.services_in(names.source).filter(|service| service.spec.has_members()) {
+        let copied = sources.iter().filter(|source| may_mount(service, &source.volume));
+        if copied.count() > 1 {
+            let name = &service.spec.annotations.name;
+            warnings.push(format!(
+                "the members of service {name} are frozen together, as for a stack backup, so none \
+                 of them answers meanwhile"
+            ));
+        }
+    }
     if sources.iter().any(|source| source.node != sources[0].node) {
         warnings.push(
             "the data is on several nodes: if one is late for the freeze, their copies differ slightly \
@@ -78,6 +89,24 @@ pub(crate) fn choose(
         warnings.push(format!("{data} is not copied: {WHY_EPHEMERAL}"));
     }
     Ok((sources, warnings))
+}
+
+/// Refuses to freeze members for the `sources` while their disruption budget would refuse a stack backup.
+pub(super) fn check_budget(
+    view: &Snapshot,
+    sources: &[RestoreSource],
+    now: ClusterTime,
+) -> Result<(), OperationFault> {
+    let mut volumes: Vec<&Volume> = Vec::new();
+    for source in sources {
+        if let Some(volume) = view.volume_by_name(&source.volume) {
+            volumes.push(volume);
+        }
+    }
+    check_fork_copy(view, &volumes, sources.len(), now).map_err(|over| {
+        let remedy = "try again when all members are available".to_owned().into();
+        OperationFault::OverBudget { budget: over.to_string(), remedy }
+    })
 }
 
 /// The path of a bind whose files a volume could hold; `None` for other mounts, system paths and sockets.
@@ -137,11 +166,14 @@ fn nodes_of(view: &Snapshot, service: &Service) -> Vec<NodeId> {
 
 /// Whether a service of the fork may mount the volume, which doesn't exist yet.
 fn is_mounted(view: &Snapshot, fork: &str, volume: &str) -> bool {
-    view.services_in(fork).any(|service| {
-        // An anonymous volume is named after its service.
-        volume.starts_with(&derived_prefix(&service.spec.annotations.name))
-            || service.spec.task.volume_sources().any(|source| may_name(source, volume))
-    })
+    view.services_in(fork).any(|service| may_mount(service, volume))
+}
+
+/// Whether a task of the service, in any slot, may mount the volume of that name.
+pub(crate) fn may_mount(service: &Service, volume: &str) -> bool {
+    // An anonymous volume is named after its service.
+    volume.starts_with(&derived_prefix(&service.spec.annotations.name))
+        || service.spec.task.volume_sources().any(|source| may_name(source, volume))
 }
 
 /// Says what is copied, and how long the source's tasks may be frozen for it; `None` for a single pooled volume

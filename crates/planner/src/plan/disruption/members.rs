@@ -119,6 +119,10 @@ impl<'v> Members<'v> {
                     return Some((Outlook::Copying, why));
                 }
             }
+            if is_frozen_for_fork(view, volume) {
+                let why = format!("may be frozen for a fork's copy of volume {}", volume.name());
+                return Some((Outlook::Copying, why));
+            }
         }
         // The node is silent or has only just returned, so the last report may be outdated.
         let node = task.node.and_then(|id| view.node(&id));
@@ -242,10 +246,24 @@ pub(super) fn freezes(
         OperationKind::Backup => volume.policy().path.is_none(),
         _ => false,
     };
+    copies_whole_volume && !is_atomic(view, volume, group_size)
+}
+
+/// Whether a copy needs no freeze. The snapshot of a pooled volume is atomic, but only for that one volume.
+pub(super) fn is_atomic(view: &Snapshot, volume: &Volume, group_size: usize) -> bool {
     let copy = volume.node.and_then(|id| view.node(&id)?.volume(volume.name()));
-    // The snapshot of a pooled volume is atomic, but only for that one volume.
-    let is_atomic = group_size == 1 && copy.is_some_and(|copy| copy.is_pooled);
-    copies_whole_volume && !is_atomic
+    group_size == 1 && copy.is_some_and(|copy| copy.is_pooled)
+}
+
+/// Whether a fork's copy of the volume may freeze its tasks. That operation is recorded in the fork's volume.
+fn is_frozen_for_fork(view: &Snapshot, volume: &Volume) -> bool {
+    let Some(node) = volume.node else { return false };
+    view.volumes_concerning(node).filter_map(|copy| copy.operation()).any(|operation| {
+        let Some(restore) = &operation.restore else { return false };
+        restore.source.kind.is_live()
+            && restore.source.volume == volume.name()
+            && !is_atomic(view, volume, group_size(view, operation))
+    })
 }
 
 /// The number of volumes in a running operation. Each other node that takes part counts as one volume,

@@ -111,8 +111,33 @@ pub fn check_disruption(
     changes: &[Change],
     now: ClusterTime,
 ) -> Result<Vec<Expect>, OverBudget> {
+    check_targets(view, targets(view, changes), now)
+}
+
+/// Refuses a fork's copy of these volumes if it would refuse their backup at one instant. `group_size` also counts
+/// the host folders that are copied with them.
+pub(crate) fn check_fork_copy(
+    view: &Snapshot,
+    volumes: &[&Volume],
+    group_size: usize,
+    now: ClusterTime,
+) -> Result<(), OverBudget> {
+    let mut targets = Vec::new();
+    for volume in volumes {
+        if !members::is_atomic(view, volume, group_size) {
+            targets.extend(frozen(view, volume));
+        }
+    }
+    check_targets(view, targets, now).map(drop)
+}
+
+fn check_targets<'v>(
+    view: &'v Snapshot,
+    targets: Vec<Target<'v>>,
+    now: ClusterTime,
+) -> Result<Vec<Expect>, OverBudget> {
     let mut by_service = BTreeMap::<ServiceId, Disruption<'_>>::new();
-    for Target { service, slot, impact } in targets(view, changes) {
+    for Target { service, slot, impact } in targets {
         let empty = Disruption { service, slots: BTreeSet::new(), impact };
         let disruption = by_service.entry(service.id).or_insert(empty);
         disruption.slots.insert(slot);

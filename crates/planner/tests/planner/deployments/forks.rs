@@ -439,6 +439,22 @@ fn plain_volume_is_copied_from_its_current_copy_and_the_plan_announces_the_freez
 }
 
 #[test]
+fn members_are_frozen_together_only_while_all_are_available_and_the_plan_says_so() {
+    let members = |stack: &str| project(stack, "db:1", "STACK_data{{.Task.Slot}} replicas=3");
+    let mut rig = running(&members("s"));
+    rig.pass(60);
+    let request = forking_now(members("f"));
+
+    let plan = rig.plan(&request, DeployOptions::default()).unwrap();
+    let named = "the members of service s_db are frozen together";
+    assert!(plan.warnings.iter().any(|warning| warning.contains(named)), "{:?}", plan.warnings);
+
+    let member = rig.world.view().tasks().find(|task| task.wanted()).unwrap().id;
+    rig.world.report(member, TaskState::Failed);
+    assert_refused(rig.plan(&request, DeployOptions::default()), "members to be unavailable");
+}
+
+#[test]
 fn plain_data_that_the_fork_does_not_mount_is_not_copied() {
     let source = with_service(with_service(files("s"), "web", "STACK_files"), "mail", "/srv/mail");
     let mut rig = running(&source);
