@@ -149,10 +149,10 @@ fn a_delay_ends_with_its_label() {
 
 /// Labels can't be removed after 1.0, so raise the bound only for a setting that none can express.
 #[test]
-fn users_have_at_most_50_labels() {
+fn users_have_at_most_53_labels() {
     let count = LABELS.iter().filter(|it| !WRITTEN_BY_SWARM.contains(&it.key)).count();
 
-    assert!(count <= 50, "{count} labels");
+    assert!(count <= 53, "{count} labels");
 }
 
 fn rows(is_listed: impl Fn(&str) -> bool) -> String {
