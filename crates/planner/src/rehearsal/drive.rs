@@ -2,7 +2,8 @@
 //!
 //! | what fails | release | backup |
 //! |---|---|---|
-//! | the copy of the data, or the revision that fits the data | cannot rehearse | failed |
+//! | the copy of the data, or a service of the data's revision that mounts it | cannot rehearse | failed |
+//! | another service of that revision | cannot rehearse | cannot rehearse |
 //! | the release, or a check | failed | failed |
 //! | a node or its memory or disk, the client, or a user who changes the fork | cannot rehearse | cannot rehearse |
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{JobFault, OperationFault};
-use swarm_types::object::deployment::{DeployAction, DeploymentState};
+use swarm_types::object::deployment::{DeployAction, DeploymentFailure, DeploymentState};
 use swarm_types::object::job::{JobStatus, RunOutcome};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::rehearsal::{JobRun, Outcome, Phase, Rehearsal, Success, Trigger, Verdict};
@@ -22,6 +23,8 @@ use swarm_types::{
 
 use super::{cleanup, room};
 use crate::facts::stack::{newest, services_of};
+use crate::fork::current::may_mount;
+use crate::fork::names::Names;
 use crate::plan::builder::PlanBuilder;
 use crate::volumes::may_have_pruned;
 
@@ -33,6 +36,12 @@ const CLIENT_LIMIT: Duration = Duration::from_secs(60);
 const CLEANUP_LIMIT: Duration = Duration::from_secs(120);
 /// Interval at which a cleanup is planned without an event.
 const CLEANUP_POLL: Duration = Duration::from_secs(2);
+/// How long a service must have run on its backup before another service's failure is not blamed on that.
+const STEADY_AFTER: Duration = Duration::from_secs(10);
+/// Interval at which a fork with a failed service is judged without an event.
+const FAILURE_POLL: Duration = Duration::from_secs(2);
+/// Ends the cause if a service that runs in the stack fails in the fork.
+const NO_INTERNET: &str = "(the fork has no internet)";
 
 /// What a rehearsal does next.
 pub(super) enum Next {
@@ -68,6 +77,10 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<ClusterTime> {
             cleanup::step(view, rehearsal, now, &mut expect)
         } else {
             wakes.push(rehearsal.deadline);
+            let deployment = newest(view, &rehearsal.fork());
+            if deployment.is_some_and(|deployment| !deployment.status.failures.is_empty()) {
+                wakes.push(now.after(FAILURE_POLL));
+            }
             step(builder, rehearsal)
         };
         if changes.is_empty() {
@@ -178,8 +191,8 @@ fn judge(view: &Snapshot, rehearsal: &Rehearsal, now: ClusterTime) -> Next {
     }
     let next = match rehearsal.phase {
         Phase::Starting => failed_copy(view, rehearsal)
-            .unwrap_or_else(|| follow_deployment(view, rehearsal, deployment)),
-        Phase::Releasing => follow_deployment(view, rehearsal, deployment),
+            .unwrap_or_else(|| follow_deployment(view, rehearsal, deployment, now)),
+        Phase::Releasing => follow_deployment(view, rehearsal, deployment, now),
         Phase::Checking => follow_checks(view, rehearsal, now),
         Phase::Ready | Phase::Cleaning | Phase::Ended => Next::Wait,
     };
@@ -229,7 +242,12 @@ fn failed_copy(view: &Snapshot, rehearsal: &Rehearsal) -> Option<Next> {
     Some(Next::conclude(Verdict::Failed, cause, "", None))
 }
 
-fn follow_deployment(view: &Snapshot, rehearsal: &Rehearsal, deployment: &Deployment) -> Next {
+fn follow_deployment(
+    view: &Snapshot,
+    rehearsal: &Rehearsal,
+    deployment: &Deployment,
+    now: ClusterTime,
+) -> Next {
     let fork = deployment.stack();
     let awaits_release = rehearsal.prepares_release_on(fork);
     if deployment.status.state == DeploymentState::Superseded {
@@ -237,15 +255,14 @@ fn follow_deployment(view: &Snapshot, rehearsal: &Rehearsal, deployment: &Deploy
     }
     // The first failure decides, even if the deployment waits for other services.
     if let Some(failure) = deployment.status.failures.first() {
-        let why = failure.fault.to_fault().without_output();
-        let cause = format!("service {}: {why}", short_name(fork, &failure.service));
-        let (verdict, cause) = if awaits_release {
-            let cause = format!("the current revision fails in the fork too: {cause}");
-            (Verdict::CannotRehearse, cause)
-        } else {
-            (Verdict::Failed, cause)
-        };
-        return Next::conclude(verdict, cause, &failure.service, failure.task);
+        if rehearsal.trigger == Trigger::Backup {
+            return judge_failure_on_backup(view, rehearsal, deployment, failure, now);
+        }
+        if awaits_release {
+            return fails_in_fork(fork, "the current revision fails in the fork too", failure);
+        }
+        let cause = describe(fork, failure);
+        return Next::conclude(Verdict::Failed, cause, &failure.service, failure.task);
     }
     // No service may mount the volume that takes longest, and its backup is part of the rehearsal too.
     let is_copying = cleanup::volumes(view, fork).any(|volume| volume.operation().is_some());
@@ -259,6 +276,86 @@ fn follow_deployment(view: &Snapshot, rehearsal: &Rehearsal, deployment: &Deploy
         return Next::conclude(Verdict::Started, String::new(), "", None);
     }
     Next::Enter(Phase::Checking)
+}
+
+/// A backup has failed if a service fails on restored data. Any other service may only lack the internet. It may
+/// also have failed for want of its database, so the verdict waits for the restore and for those services.
+fn judge_failure_on_backup(
+    view: &Snapshot,
+    rehearsal: &Rehearsal,
+    deployment: &Deployment,
+    first: &DeploymentFailure,
+    now: ClusterTime,
+) -> Next {
+    let fork = deployment.stack();
+    let failed = |cause: String, service: &str, task: Option<TaskId>| {
+        Next::conclude(Verdict::Failed, format!("{cause} {NO_INTERNET}"), service, task)
+    };
+    let mut is_undecided = false;
+    let copied_at = cleanup::volumes(view, fork).map(|volume| volume.meta.updated_at).max();
+    let since = deployment.status.progressed_at.max(copied_at.unwrap_or_default());
+    let is_copying = cleanup::volumes(view, fork).any(|volume| volume.operation().is_some());
+    let is_overdue = !is_copying && now >= since.after(rehearsal.progress_deadline);
+    for service in services_on_backup(view, rehearsal) {
+        let name = service.spec.annotations.name.as_str();
+        let short = short_name(fork, name);
+        if let Some(failure) = deployment.status.failures.iter().find(|it| it.service == name) {
+            return failed(describe(fork, failure), name, failure.task);
+        }
+        // A deployment that has stopped records no further failures.
+        if let Some(task) = view.tasks_of_service(&service.id).find(|task| task.has_failed()) {
+            return failed(format!("service {short} {}", how_it_failed(task)), name, Some(task.id));
+        }
+        let Some(task) = last_task(view, service) else {
+            is_undecided = true;
+            continue;
+        };
+        let state = task.status.state;
+        if state == TaskState::Starting && is_overdue {
+            let limit = format_duration(rehearsal.progress_deadline);
+            let cause = format!("service {short} was not healthy within {limit}");
+            return failed(cause, name, Some(task.id));
+        }
+        let is_steady = state == TaskState::Running && task.run_time(now) >= STEADY_AFTER;
+        is_undecided |= !is_steady && state != TaskState::Complete;
+    }
+    // A service that depends on the failed one never starts, so the wait has a limit.
+    if is_copying || (is_undecided && !is_overdue) {
+        return Next::Wait;
+    }
+    fails_in_fork(fork, "a service without restored data fails in the fork", first)
+}
+
+/// The fork's services that mount a restored volume, except for checks.
+fn services_on_backup<'v>(view: &'v Snapshot, rehearsal: &Rehearsal) -> Vec<&'v Service> {
+    let fork = rehearsal.fork();
+    let names = Names { fork: &fork, source: &rehearsal.stack };
+    let empty = Vec::from_iter(rehearsal.empty_volumes.iter().map(|name| names.in_fork(name)));
+    let mut restored = Vec::from_iter(cleanup::volumes(view, &fork).map(|volume| volume.name()));
+    restored.retain(|volume| !empty.iter().any(|name| name.as_str() == *volume));
+    let mut services = Vec::from_iter(services_of(view, &fork).into_values());
+    services.retain(|service| {
+        !service.spec.is_check() && restored.iter().any(|volume| may_mount(service, volume))
+    });
+    services
+}
+
+/// The verdict for a failure that says nothing about the release or the backup. `summary` begins the cause.
+fn fails_in_fork(fork: &str, summary: &str, failure: &DeploymentFailure) -> Next {
+    let cause = format!("{summary}: {} {NO_INTERNET}", describe(fork, failure));
+    Next::conclude(Verdict::CannotRehearse, cause, &failure.service, failure.task)
+}
+
+fn describe(fork: &str, failure: &DeploymentFailure) -> String {
+    let why = failure.fault.to_fault().without_output();
+    format!("service {}: {why}", short_name(fork, &failure.service))
+}
+
+fn how_it_failed(task: &Task) -> String {
+    match &task.status.fault {
+        Some(fault) => format!("failed: {}", fault.to_fault().without_output()),
+        None => "failed".to_owned(),
+    }
 }
 
 fn follow_checks(view: &Snapshot, rehearsal: &Rehearsal, now: ClusterTime) -> Next {
@@ -275,10 +372,7 @@ fn follow_checks(view: &Snapshot, rehearsal: &Rehearsal, now: ClusterTime) -> Ne
         let failed = tasks.find(|task| task.has_failed());
         let why = match (failed, check.job.and_then(|job| job.outcome())) {
             // The restart policy doesn't count, because by default it would repeat the check forever.
-            (Some(task), _) => match &task.status.fault {
-                Some(fault) => format!("failed: {}", fault.to_fault().without_output()),
-                None => "failed".to_owned(),
-            },
+            (Some(task), _) => how_it_failed(task),
             (None, Some(RunOutcome::Succeeded)) => continue,
             (None, Some(outcome)) => outcome.as_str().to_owned(),
             (None, None) if now >= rehearsal.deadline => {

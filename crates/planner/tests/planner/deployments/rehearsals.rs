@@ -335,22 +335,57 @@ fn volume_without_a_copy_is_named() {
     rig.assert_cleans_up();
 }
 
-#[test]
-fn failure_before_the_release_blames_only_a_backup() {
-    let fail_task = |rig: &mut Rig| {
-        // The application fails each time it has started.
-        while rig.rehearsal().outcome.is_none() {
-            rig.disk.as_mut().unwrap().work(&mut rig.world);
-            rig.pass(1);
-            let view = rig.world.view();
-            let app = view.service_by_name("s-rehearsal_app").map(|service| service.id);
-            for task in view.tasks().filter(|task| task.service() == app) {
-                if task.status.state == TaskState::Running {
-                    rig.world.report(task.id, TaskState::Failed);
-                }
+/// Fails each running task of the fork's service `key`, until the verdict.
+fn keep_crashing(rig: &mut Rig, key: &str) {
+    for _ in 0..300 {
+        if has_verdict(rig) {
+            return;
+        }
+        rig.disk.as_mut().expect("a disk").work(&mut rig.world);
+        rig.pass(1);
+        let view = rig.world.view();
+        let crashing = view.service_by_name(&format!("{FORK}_{key}")).map(|service| service.id);
+        for task in view.tasks().filter(|task| task.service() == crashing) {
+            if task.status.state == TaskState::Running {
+                rig.world.report(task.id, TaskState::Failed);
             }
         }
-    };
+    }
+    panic!("the crashes have no effect: {:#?}", rig.rehearsal());
+}
+
+fn has_verdict(rig: &Rig) -> bool {
+    rig.rehearsal().outcome.is_some()
+}
+
+#[test]
+fn application_that_fails_first_does_not_hide_a_database_that_fails_on_its_backup() {
+    let mut files = first();
+    files.services[2].spec.depends_on.clear();
+    let mut rig = running(&files);
+    rig.begin_rehearsal(Trigger::Backup);
+    // The restore doesn't advance, so the application has no database.
+    for _ in 0..100 {
+        rig.pass(1);
+        let view = rig.world.view();
+        let app = view.service_by_name("s-rehearsal_app").map(|service| service.id);
+        for task in view.tasks().filter(|task| task.service() == app) {
+            if task.status.state == TaskState::Running {
+                rig.world.report(task.id, TaskState::Failed);
+            }
+        }
+    }
+    assert!(!has_verdict(&rig), "{:#?}", rig.rehearsal());
+
+    keep_crashing(&mut rig, "db");
+
+    assert_outcome(&rig.verdict(), Verdict::Failed, "service db");
+}
+
+#[test]
+fn failure_before_the_release_blames_only_a_backup_and_only_for_its_data() {
+    let fail_task = |rig: &mut Rig| keep_crashing(rig, "app");
+    let fail_database = |rig: &mut Rig| keep_crashing(rig, "db");
     let fail_copy = |rig: &mut Rig| {
         let view = rig.world.view();
         let copy = view.volume_by_name("s-rehearsal_data").unwrap().operation().unwrap();
@@ -359,9 +394,11 @@ fn failure_before_the_release_blames_only_a_backup() {
         let decision = report_job(&view, copy.node, copy.id, &failed, &mut rig.ids, clock);
         rig.world.change_all(decision.changes);
     };
-    let cases: [(fn(&mut Rig), _, _, _); 4] = [
+    let cases: [(fn(&mut Rig), _, _, _); 6] = [
         (fail_task, Trigger::Release, Verdict::CannotRehearse, "fails in the fork too"),
-        (fail_task, Trigger::Backup, Verdict::Failed, "service app"),
+        (fail_task, Trigger::Backup, Verdict::CannotRehearse, "the fork has no internet"),
+        (fail_database, Trigger::Release, Verdict::CannotRehearse, "fails in the fork too"),
+        (fail_database, Trigger::Backup, Verdict::Failed, "service db"),
         (fail_copy, Trigger::Release, Verdict::CannotRehearse, "could not be copied"),
         (fail_copy, Trigger::Backup, Verdict::Failed, "could not be restored"),
     ];
