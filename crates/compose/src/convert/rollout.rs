@@ -46,6 +46,12 @@ pub(super) fn mode(deploy: &model::Deploy, path: &Path) -> Read<ServiceMode> {
     match deploy.mode.as_str() {
         "" | "replicated" => Ok(ServiceMode::Replicated { replicas: count }),
         "global" => Ok(ServiceMode::Global),
+        // The managers read 0 as "not set", and would run the job once.
+        "replicated-job" if count == 0 => {
+            let reason =
+                "a job needs at least one task: to leave it out, give it a profile instead";
+            Err(path.child("replicas").fault(reason))
+        }
         "replicated-job" => {
             Ok(ServiceMode::ReplicatedJob { max_concurrent: count, total_completions: count })
         }

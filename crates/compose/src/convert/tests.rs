@@ -112,6 +112,12 @@ fn deploy_becomes_mode_and_rollout() {
 }
 
 #[test]
+fn a_job_without_replicas_is_refused() {
+    let text = refusal("services: {a: {image: a, deploy: {mode: replicated-job, replicas: 0}}}");
+    assert!(text.contains("a job needs at least one task"), "{text}");
+}
+
+#[test]
 fn keys_without_an_effect_are_named() {
     let stack = stack(
         "services: {a: {image: a, pid: x, security_opt: ['no-new-privileges:true'],
