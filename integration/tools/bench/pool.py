@@ -16,7 +16,7 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 from typing import NamedTuple
 
 from scriptkit import Failure, eventually, require, run, wait_for
@@ -27,6 +27,8 @@ SEGMENT_MEGABYTES = 16
 LOG = "pg/pg_wal"
 # Seconds for any wait.
 PATIENCE = 600
+# The longest window, in intervals between rounds.
+MAX_INTERVALS = 6
 # Commits are durable, and no vacuum adds to a window.
 SERVER_OPTIONS = ["shared_buffers=128MB", "autovacuum=off", "wal_level=minimal", "max_wal_senders=0"]
 BEGAN = time.monotonic()
@@ -164,7 +166,8 @@ class Window(NamedTuple):
     # Percent of one core.
     sender_cpu: float
     receiver_cpu: float
-    rounds: int
+    # For each interval.
+    rounds: float
 
 
 class Rig:
@@ -254,10 +257,18 @@ class Rig:
         database.pgbench(f"--client {clients} --time {self.seconds if is_sent else math.ceil(self.seconds / 5)}")
         known = self.rounds()
         before = self.counters()
-        commits, rate = database.pgbench(f"--client {clients} --time {self.seconds}")
-        seconds, flushes, sender, receiver = (now - was for now, was in zip(self.counters(), before, strict=True))
-        rounds = len(self.rounds() - known)
-        return Window(rate, flushes / commits, 100 * sender / seconds, 100 * receiver / seconds, rounds)
+        runs = []
+        # Under full load, a round can take longer than its interval.
+        for _ in range(MAX_INTERVALS if is_sent else 1):
+            runs.append(database.pgbench(f"--client {clients} --time {self.seconds}"))
+            after = self.counters()
+            rounds = len(self.rounds() - known)
+            if rounds:
+                break
+        seconds, flushes, sender, receiver = (now - was for now, was in zip(after, before, strict=True))
+        commits = sum(count for count, _ in runs)
+        rate = mean(rate for _, rate in runs)
+        return Window(rate, flushes / commits, 100 * sender / seconds, 100 * receiver / seconds, rounds / len(runs))
 
     def alternate(self, *places):
         return [list(reversed(places) if turn % 2 else places) for turn in range(self.turns)]
@@ -272,7 +283,7 @@ class Rig:
                     window = self.window(database, clients)
                     windows[place, clients][turn] = window
                     note(f"{mode}, {place}, {clients} clients: {window.rate:.0f} commits/s, "
-                         f"{window.flushes_per_commit:.2f} flushes each, {window.rounds} snapshots")
+                         f"{window.flushes_per_commit:.2f} flushes each, {window.rounds:.1f} snapshots")
                 self.settle(database)
         for (place, clients), by_turn in windows.items():
             own = by_turn.values()
