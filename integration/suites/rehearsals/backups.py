@@ -50,7 +50,7 @@ def damaged_pack(rig):
     shop = rig.shop
 
     def packs():
-        return set((rig.scratch / "backups").glob("**/data/*/*"))
+        return set((rig.scratch / "backups").glob(f"volumes/{shop.name}_data/data/*/*"))
 
     # These rows make a pack that is larger than any with the names of files.
     shop.sql("insert into orders select -2, md5(n::text) from generate_series(1, 20000) n")
