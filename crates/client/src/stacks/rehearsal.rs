@@ -18,6 +18,10 @@ use crate::{Client, ClientError, LogFilter, LogQuery};
 
 /// How long a rehearsal waits for the end of other ones.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Interval at which a queued rehearsal looks whether the others have ended.
+const QUEUE_POLL: Duration = Duration::from_secs(1);
+/// How soon it asks for its turn again although they haven't. An overdue cleanup is no longer in its way.
+const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 /// Options of a rehearsal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -163,11 +167,24 @@ impl Client {
             let is_queued = error.refusal_code() == Some(RefusalCode::Blocked);
             if is_queued && began.elapsed() < TURN_TIMEOUT {
                 progress(RehearsalProgress::Queued(&error.to_string()));
-                sleep(POLL_INTERVAL).await;
+                self.await_others().await;
             } else if error.is_in_the_way() {
                 return Ok(not_started(stack, trigger, error.to_string()));
             } else {
                 return Err(error);
+            }
+        }
+    }
+
+    /// Waits until the caller sees no active rehearsal, or for [`ASK_AGAIN`]. Each request for a turn is in the
+    /// audit log, but these reads are not.
+    async fn await_others(&self) {
+        let began = Instant::now();
+        while began.elapsed() < ASK_AGAIN {
+            sleep(QUEUE_POLL).await;
+            let all = self.rehearsals("").await.unwrap_or_default();
+            if !all.iter().any(Rehearsal::is_active) {
+                return;
             }
         }
     }
