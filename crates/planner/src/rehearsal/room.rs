@@ -10,9 +10,9 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault, TaskFault};
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::spec::task::{GenericResource, TaskSpec};
+use swarm_types::spec::task::TaskSpec;
 use swarm_types::text::binary_size;
-use swarm_types::{Change, Node, NodeId, Task, TaskState};
+use swarm_types::{Change, Node, NodeId, Task};
 
 use super::cleanup;
 use crate::facts::node_names::{hostname, node_name};
@@ -45,8 +45,6 @@ pub(super) enum Shortage {
     Disk { node: String, percent_used: u32 },
     #[error("the copy of the data doesn't fit: {why}")]
     Copy { why: String },
-    #[error("the fork holds a {kind} that another task waits for")]
-    Resource { kind: String },
 }
 
 /// What one task of the fork is expected to need.
@@ -125,9 +123,6 @@ pub(super) fn shortage(view: &Snapshot, fork: &str) -> Option<Shortage> {
         }
         if !task.may_run() {
             continue;
-        }
-        if let Some(kind) = awaited_resource(view, fork, task) {
-            return Some(Shortage::Resource { kind: kind.to_owned() });
         }
         hosts.insert(node);
     }
@@ -208,22 +203,4 @@ fn was_killed_by_host(view: &Snapshot, task: &Task, node: NodeId) -> bool {
     let Some(node) = view.node(&node) else { return false };
     let kills = &node.description.host.oom_kills;
     kills.iter().any(|kill| kill.container == task.id && kill.cause == OomCause::Host)
-}
-
-/// The kind of a user-defined resource, such as a GPU, that the fork's task holds and that a task outside the
-/// fork cannot get. The fork keeps these reservations, because it cannot run without its devices.
-fn awaited_resource<'t>(view: &Snapshot, fork: &str, holder: &'t Task) -> Option<&'t str> {
-    let is_awaited = |kind: &&str| {
-        view.tasks().any(|task| {
-            let wanted = &task.spec().resources.reservations.generic;
-            // The scheduler has tried to place a pending task that has a fault.
-            let is_unplaced =
-                task.status.state == TaskState::Pending && task.status.fault.is_some();
-            is_unplaced
-                && task.wanted()
-                && task.template.service_annotations.stack() != fork
-                && wanted.iter().any(|resource| resource.kind() == *kind)
-        })
-    };
-    holder.generic.iter().map(GenericResource::kind).find(is_awaited)
 }

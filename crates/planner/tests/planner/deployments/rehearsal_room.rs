@@ -10,7 +10,6 @@ use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::StandbyCopy;
 use swarm_types::rehearsal::{Phase, Trigger, Verdict};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
-use swarm_types::spec::task::GenericResource;
 use swarm_types::{ClusterTime, CopyId, NodeId, TaskStatus};
 
 use super::instances::project;
@@ -163,28 +162,6 @@ fn fork_keeps_no_task_pending_for_memory() {
     rig.pass(10);
 
     assert_eq!(rig.running(), ["s:idle", "s:idle", "t:idle"]);
-}
-
-#[test]
-fn fork_gives_up_a_gpu_that_another_task_waits_for() {
-    let gpus = |value| vec![GenericResource::Discrete { kind: "gpu".to_owned(), value }];
-    let with_gpu = |stack| {
-        let mut files = database(stack, 0);
-        files.services[0].spec.task.resources.reservations.generic = gpus(1);
-        files
-    };
-    let mut rig = running(&database("s", 0));
-    describe(&mut rig, |node| node.generic = gpus(2));
-    assert_eq!(rig.deploy(&with_gpu("s")), DeploymentState::Completed);
-    rig.begin_rehearsal(Trigger::Release);
-    rig.rehearse_until(Phase::Ready);
-
-    rig.submit(&with_gpu("t"), DeployOptions::default());
-
-    assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "holds a gpu");
-    rig.assert_cleans_up();
-    rig.pass(5);
-    assert_eq!(rig.running(), ["s:idle", "t:idle"]);
 }
 
 #[test]
