@@ -440,6 +440,7 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let services = vec![v1::ServiceView { waits_for: fault.clone(), ..Default::default() }];
     let view = v1::DeploymentView {
         stack: stack.into(),
+        fork_source: stored.spec.annotations.fork_source().into(),
         services,
         failures: vec![failure],
         ..Default::default()
@@ -542,11 +543,21 @@ fn answers_show_own_stacks_and_hide_values_from_viewers() {
 fn values_of_a_fork_need_its_source_too() {
     let mut world = World::new();
     let log = Driver { name: "local".into(), options: [("token".into(), PASSWORD.into())].into() };
-    world.apply(&[world.update("shop_web", |it| it.task.log_driver = Some(log))]);
-    let Change::CreateVolume(mut copy) = create_volume("shop_copy", "shop") else { panic!() };
-    let labels = [(SOURCE_LABEL.to_owned(), "bank".to_owned())].into();
-    copy.annotations = Annotations::of(Kind::Volume, "shop_copy".to_owned(), labels);
-    world.apply(&[Change::CreateVolume(copy)]);
+    let of_fork = |kind, name: &str| {
+        let labels = [(NAMESPACE_LABEL, "shop"), (SOURCE_LABEL, "bank")];
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        Annotations::of(kind, name.to_owned(), labels.into())
+    };
+    let mut removals = Vec::from_iter(
+        world.0.services_in("shop").map(|service| Change::RemoveService(service.id)),
+    );
+    removals.push(Change::RemoveConfig(world.0.config_by_name("shop_own").unwrap().id));
+    world.apply(&removals);
+    let mut web = spec("shop_web", "shop");
+    web.annotations = of_fork(Kind::Service, "shop_web");
+    web.task.log_driver = Some(log);
+    world.apply(&[create(web), create_config(of_fork(Kind::Payload, "shop_own"))]);
+    world.add_task("shop_web");
 
     for (caller, expected) in [(ann(), false), (user(Role::Deployer, &["shop", "bank"]), true)] {
         for (name, message) in answers(&world, "shop") {

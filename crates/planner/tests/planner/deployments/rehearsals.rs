@@ -536,13 +536,14 @@ fn release_with_host_access_cannot_be_rehearsed() {
 #[test]
 fn deployer_rehearses_without_a_grant_for_the_fork() {
     let mut rig = as_deployer(running(&project("s", "db:idle", "s_data")));
-
-    let outcome = rig.rehearse(&project("s", "db:2-idle", "s_data"));
-
-    assert_outcome(&outcome, Verdict::Started, "");
     let has_fork =
         |rig: &Rig| rig.caller.with_rehearsals(&rig.world.view()).rights.stacks.contains(FORK);
+
+    rig.begin_rehearsal(Trigger::Release);
     assert!(has_fork(&rig));
+    rig.send_release(&project("s", "db:2-idle", "s_data"));
+
+    assert_outcome(&rig.verdict(), Verdict::Started, "");
     rig.assert_cleans_up();
     assert!(!has_fork(&rig));
 }
@@ -594,7 +595,8 @@ fn crash_loop_ends_the_first_start_early() {
     }
 
     assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "fails in the fork too");
-    assert_eq!(crashes, 3);
+    // Both replicas crash together, so the third crash comes with a fourth.
+    assert_eq!(crashes, 4);
 }
 
 #[test]

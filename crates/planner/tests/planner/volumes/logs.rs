@@ -27,13 +27,18 @@ fn settle(rig: &mut Rig) {
 #[test]
 fn each_change_of_the_label_stops_the_task_once_even_if_the_log_stays() {
     let (mut rig, db) = Rig::with_standby();
+    let task = |rig: &Rig| rig.world.wanted(db)[0].id;
+    let first = task(&rig);
 
     let warnings = rig.label("pg", LOG_LABEL, "wal").unwrap();
     settle(&mut rig);
     settle(&mut rig);
+    let second = task(&rig);
+    settle(&mut rig);
 
     assert_has(&warnings.concat(), "stops its running services once");
-    assert_eq!((rig.nodes_of(db), rig.world.tasks(db).len()), (vec![0], 2));
+    assert_ne!(second, first);
+    assert_eq!((rig.nodes_of(db), task(&rig)), (vec![0], second));
     assert_eq!(keys(&rig), ["volume/pg/log"]);
     report(&mut rig, |copy| copy.missing_log = Some("wal".into()));
     assert_eq!(keys(&rig), ["volume/pg/missing_log"]);
@@ -45,8 +50,11 @@ fn each_change_of_the_label_stops_the_task_once_even_if_the_log_stays() {
     rig.commit(decision.unwrap());
     settle(&mut rig);
     settle(&mut rig);
+    let third = task(&rig);
+    settle(&mut rig);
 
-    assert_eq!((rig.nodes_of(db), rig.world.tasks(db).len()), (vec![0], 3));
+    assert_ne!(third, second);
+    assert_eq!((rig.nodes_of(db), task(&rig)), (vec![0], third));
 }
 
 #[test]

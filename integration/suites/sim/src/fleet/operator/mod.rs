@@ -37,7 +37,7 @@ const ACTIONS: &[&str] = &[
     "edit secret",
     "stack rollback",
     "stack rm",
-    "stack keep-history|backup|snapshot",
+    "stack keep-history|backup",
     "stack stop|start",
     "stack mark|restore|restore|undo",
     "service SERVICE image good|crash|late",
