@@ -165,10 +165,15 @@ pub(super) fn log_change(volume: &Volume) -> String {
             "the log of volume {name} moves: Swarm stops its running services once for a short time"
         )
     } else {
-        format!(
-            "the log of volume {name} leaves the pool at the next start after its task has been healthy"
-        )
+        first_split(name)
     }
+}
+
+/// Announces the log label of a volume without data. Its program must first initialize it undisturbed.
+pub(super) fn first_split(name: &str) -> String {
+    format!(
+        "the log of volume {name} leaves the pool at the next start after its task has been healthy"
+    )
 }
 
 /// Announces the conversion of a volume whose group now needs the pool; `None` if it has no plain data.

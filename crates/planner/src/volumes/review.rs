@@ -21,7 +21,7 @@ use super::labels::{check_scope, check_verify, ineffective_labels, missing_repos
 use super::locate::{discover, locate};
 use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
-use super::pool::announcement;
+use super::pool::{announcement, first_split};
 use super::refusal::VolumeRefusal;
 use super::writers::Data;
 use crate::facts::constraint;
@@ -282,6 +282,12 @@ impl Findings {
             }
         }
         self.warnings.extend(conversions(view, &mounts));
+        for mount in mounts.iter().filter(|mount| mount.fields.policy.log.is_some()) {
+            // The volume gets its record only with its first task, so no label changes yet.
+            if view.volume_by_name(&mount.name).is_none() {
+                self.warnings.push(Notice::about(&mount.name, first_split));
+            }
+        }
         if self.should_warn_in(slot) {
             self.failovers(view, spec, &mounts, &singles);
         }
