@@ -399,6 +399,14 @@ pub(super) fn split_path(volume: &Volume) -> Option<String> {
     Some(record.path.to_string_lossy().into_owned())
 }
 
+/// Whether the volume's log is the directory `wanted`, with no split or join left unfinished. Empty means none.
+fn is_arranged(volume: &Volume, wanted: &Path) -> bool {
+    match read_record(&volume.mountpoint) {
+        Ok(Some(record)) => record.path == wanted && !record.is_changing,
+        Ok(None) | Err(_) => wanted.as_os_str().is_empty(),
+    }
+}
+
 fn read_record(files: &Path) -> io::Result<Option<Record>> {
     let path = files.with_file_name(RECORD);
     let bytes = match fs::read(&path) {

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use swarm_disk::Space;
 use tracing::{info, warn};
 
-use super::{Log, may_be_split, mirror, plain_folders, precopy, report, split_path};
+use super::{Log, is_arranged, may_be_split, mirror, plain_folders, precopy, report};
 use crate::volumes::{Volume, links, size, store};
 use crate::{Error, Runtime};
 
@@ -36,7 +36,7 @@ impl Runtime {
             let Some(volume) = self.volume(name).await? else { return Ok(()) };
             let found = volume.clone();
             let path = wanted.to_owned();
-            let compare = move |_: &Path| Ok(split_path(&found).unwrap_or_default() == path);
+            let compare = move |_: &Path| Ok(is_arranged(&found, Path::new(&path)));
             // The start itself mounts and checks a log that is in its place.
             if !volume.is_pooled || self.on_disk("find a log", compare).await? {
                 return Ok(());

@@ -180,6 +180,18 @@ fn attributes_survive_a_split_a_snapshot_and_a_join() {
 
 #[test]
 #[ignore = "needs root"]
+fn split_that_was_cut_off_is_repeated_before_the_start() {
+    let rig = Rig::new();
+    assert!(rig.log().split(Path::new(WAL), &mut cut_after(0)).is_err());
+
+    assert!(!is_arranged(&rig.volume, Path::new(WAL)));
+    assert!(!is_arranged(&rig.volume, Path::new("")));
+    rig.start(WAL);
+    assert!(is_arranged(&rig.volume, Path::new(WAL)));
+}
+
+#[test]
+#[ignore = "needs root"]
 fn log_outside_the_pool_has_no_holes() {
     let rig = Rig::new();
     rig.sh("cd db/wal; for part in a b; do echo $part; head -c 1000000 /dev/zero; done >2");
