@@ -156,6 +156,9 @@ fn write_files(release: &Path) {
     create(&node, &["secret", "create", "restic", "-"], "RESTIC_PASSWORD=secret");
     fs::create_dir(node.dir().join("repository")).unwrap();
     let _ = swarm(&node, "update --backup-repository DIR/repository --backup-secret restic").ok();
+    // The volume has no backup, and that verdict is recorded too.
+    let verified = swarm(&node, "stack backup --verify shop");
+    assert!(verified.stderr.contains("Cannot rehearse"), "{verified}");
     back_up_all_kinds(&node);
 
     let answers: Map<_, _> =
