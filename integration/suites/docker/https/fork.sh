@@ -1,8 +1,11 @@
 # shellcheck shell=bash disable=SC2154 # `test` defines the variables and the helpers
 # The case of `test` for the route of a fork.
 
-# addresses_of TASK: prints its IPv4 addresses.
-addresses_of() { on m1 exec "$1" ip -o -4 address show scope global | sed 's/.* inet \([0-9.]*\).*/\1/'; }
+# addresses_of TASK: prints its IPv4 addresses on the cluster's networks.
+addresses_of() {
+    curl --silent --fail --max-time 30 --unix-socket "$(dirname "$(socket_of m1)")/docker.sock" "http://docker/tasks/$1" |
+        jq -r '.NetworksAttachments[].Addresses[] | split("/")[0] | select(contains("."))'
+}
 
 # reached_from TASK TARGET...: prints the targets, each `HOST PORT`, to which the task can connect.
 reached_from() {
@@ -35,7 +38,7 @@ END
         for ip in $(addresses_of "$proxy"); do targets+=("$ip 8000" "$ip 8443"); done
     done
     [ "${#targets[@]}" -gt 3 ] || die "no proxy has an address"
-    for ip in $(addresses_of live_web.1); do targets+=("$ip 80"); done
+    for ip in $(addresses_of "$(on m1 service ps --quiet --filter desired-state=running live_web | head -n 1)"); do targets+=("$ip 80"); done
     assert_equal "what the fork reaches" "$(reached_from trial_web.1 "${targets[@]}")" "127.0.0.1 80"
 
     on m1 --quiet "${trial[@]}" >/dev/null
@@ -44,6 +47,6 @@ END
     on m1 --quiet "${trial[@]}" --no-route >/dev/null
     eventually answers 404 $url -u ann:one
     answers 200 https://live.internal/
-    on m1 --quiet down -f "$file" -p trial --volumes >/dev/null
-    on m1 --quiet down -f "$file" --volumes >/dev/null
+    on m1 --quiet down -f "$file" -p trial --volumes --yes >/dev/null
+    on m1 --quiet down -f "$file" --volumes --yes >/dev/null
 }
