@@ -1,4 +1,4 @@
-# Checks each change, runs the long tier each night, and releases a tag after both. Builds and tests are scripts,
+# Checks each change, runs the proof each night, and releases a tag after both. Builds and tests are scripts,
 # which also run without GitHub. After a change, run `scripts/check --workflows`.
 name: ci
 
@@ -49,7 +49,8 @@ jobs:
         with: {init-shell: none, generate-run-shell: false}
       - run: .ci/run
 
-  long:
+  # One job for each part, because a job may take at most six hours. All test the package that a tag publishes.
+  proof:
     needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 350
@@ -57,10 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command:
-          - scripts/test --long
-          - scripts/test --long vm
-          - scripts/check --advisories
+        part: [long, vm, judge]
     steps:
       - *checkout
       - *components
@@ -68,11 +66,25 @@ jobs:
       - &download
         uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with: {name: release, path: target/artifacts}
-      # These tests run the program that a tag publishes.
-      - run: dpkg-deb --extract target/artifacts/*_amd64.deb target/package
-      - run: ${{ matrix.command }}
-        env:
-          SWARM_PROGRAM: target/package/usr/bin/swarm
+      - run: scripts/prove --release target/artifacts ${{ matrix.part }}
+      - if: always()
+        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with:
+          name: proof-${{ matrix.part }}-${{ github.run_attempt }}
+          path: |
+            target/proof/summary.md
+            target/proof/journal
+            target/proof/logs
+
+  advisories:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: *debian
+    steps:
+      - *checkout
+      - *components
+      - run: scripts/check --advisories
 
   build:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
@@ -132,7 +144,7 @@ jobs:
 
   release:
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [check, build, long, ubuntu, macos]
+    needs: [check, build, proof, advisories, ubuntu, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

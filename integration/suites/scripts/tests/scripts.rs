@@ -95,6 +95,12 @@ fn page() {
 }
 
 #[test]
+#[ignore = "needs Python and Git"]
+fn prove_resumes_and_reports_failures() {
+    exec("integration/suites/prove/test", &[]);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn provider_node_add() {
     exec("integration/suites/provider/test", &["--short"]);
@@ -258,7 +264,7 @@ mod long {
 
 /// In no tier: these only run when their suite is named.
 mod manual {
-    use super::{exec, flag_if};
+    use super::exec;
 
     #[test]
     #[ignore = "needs root and Traefik"]
@@ -269,6 +275,6 @@ mod manual {
     #[test]
     #[ignore = "needs root and QEMU"]
     fn vm() {
-        exec("integration/vm/test", &flag_if("SWARM_VM_LONG", "--long"));
+        exec("integration/vm/test", &[]);
     }
 }
