@@ -6,11 +6,13 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::{Service, Task, TaskState};
+use swarm_types::volume_policy::{Retention, VolumePolicy};
+use swarm_types::{Service, Task, TaskState, Volume};
 
 use crate::facts::mounts::{concurrency, users_of};
 use crate::facts::sidecars::chain;
 use crate::orchestrate::surplus_members;
+use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::{has_data, planned_volumes};
 use crate::volumes::pool::{log_awaits_stop, pending_conversions};
 use crate::volumes::protection::Protection;
@@ -165,7 +167,12 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
         let uses_retention = policy.retention.is_some()
             || policy.schedule.is_some()
             || old.activity.last_backup.is_some();
-        for protection in Protection::dropped(policy, new.policy()) {
+        let mut new_policy = VolumePolicy::clone(new.policy());
+        // Without its label, the volume follows the rules of its group, which may keep less than the default.
+        if policy.retention.is_some() && new_policy.retention.is_none() {
+            new_policy.retention = group_retention(after, new);
+        }
+        for protection in Protection::dropped(policy, &new_policy) {
             // The default retention protects nothing on a volume without backups.
             if protection == Protection::Retention && !uses_retention {
                 continue;
@@ -180,6 +187,12 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
         }
     }
     effects
+}
+
+/// The retention that the labels in the volume's group set; `None` if no member has that label.
+fn group_retention(view: &Snapshot, volume: &Volume) -> Option<Retention> {
+    let members = VolumeGroup::of(view, volume).volumes;
+    members.iter().filter_map(|member| member.policy().retention).reduce(Retention::union)
 }
 
 /// Whether the task's process runs and should keep running. A task is in state STARTING until its first

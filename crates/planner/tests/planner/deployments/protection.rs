@@ -230,6 +230,30 @@ fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
 }
 
 #[test]
+fn removed_retention_label_is_compared_with_the_rules_of_the_group() {
+    for (of_other, is_dropped) in
+        [("backup.keep=last=1", true), ("backup.keep=daily=3", false), ("", false)]
+    {
+        let files = |of_pg: &str| {
+            let mut db = labeled_db("db:1", of_pg);
+            let mut other = container(&mut labeled_db("db:1", of_other).spec).mounts.remove(0);
+            other.source = "wal".to_owned();
+            other.target = "/wal".to_owned();
+            container(&mut db.spec).mounts.push(other);
+            stack([db])
+        };
+        let mut rig = Rig::with_disk();
+        rig.deploy(&files("backup.keep=daily=3"));
+
+        let plan = rig.plan(&files(""), DeployOptions::default()).unwrap();
+
+        let mut effects = plan.data_effects.iter();
+        let is_listed = effects.any(|effect| effect.data == "backup retention of volume pg");
+        assert_eq!(is_listed, is_dropped, "{of_other}");
+    }
+}
+
+#[test]
 fn automatic_rollback_keeps_the_labels_that_its_release_declared() {
     let files = |text: &str, web: &str| stack([labeled_db("db:1", text), service("web", web)]);
     let mut rig = Rig::with_disk();
