@@ -6,8 +6,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, mkfifoat};
-use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume};
+use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume, Unpacking};
 use testbed::{Config, Format, Layers, busybox};
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use crate::world::{TIMEOUT, WAIT, World, shell};
@@ -49,6 +50,45 @@ async fn ran(world: &World, id: &str, mounts: Vec<Mount>, script: &str) -> Strin
     let output = world.output_with(id, "done").await;
     world.runtime.wait(id).await.unwrap();
     output
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn copy_into_a_volume_fails_if_its_container_stops_meanwhile() {
+    let world = World::with_busybox().await;
+    let mounts = vec![volume("data", "/data")];
+    let config = ContainerConfig { mounts, ..shell("db", "exec sleep 600") };
+    world.runtime.create(&config).await.unwrap();
+    world.runtime.start("db").await.unwrap();
+    let mut header = tar::Header::new_gnu();
+    header.set_size(2048);
+    header.set_mode(0o644);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(0);
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_data(&mut header, "file", &[1_u8; 2048][..]).unwrap();
+    let archive = archive.into_inner().unwrap();
+    let whole = || std::io::Cursor::new(archive.clone());
+    let how = Unpacking::default();
+    world.runtime.write_files("db", "/data", how, whole()).await.unwrap();
+
+    // The pipe is smaller than the first part, so the copy has begun before the stop.
+    let (mut sender, receiver) = tokio::io::duplex(64);
+    let (first, rest) = archive.split_at(1024);
+    let send = async {
+        sender.write_all(first).await.unwrap();
+        world.runtime.stop("db", None, std::time::Duration::ZERO).await.unwrap();
+        sender.write_all(rest).await.unwrap();
+        sender.shutdown().await.unwrap();
+    };
+    let copy = world.runtime.write_files("db", "/data", how, receiver);
+    let (copied, ()) = timeout(TIMEOUT, futures::future::join(copy, send)).await.unwrap();
+
+    let Err(Error::Io { source, .. }) = copied else { panic!("{copied:?}") };
+    assert!(source.to_string().contains("stopped during the copy"), "{source}");
+    world.runtime.write_files("db", "/data", how, whole()).await.unwrap();
+    world.runtime.remove("db").await.unwrap();
 }
 
 #[tokio::test]

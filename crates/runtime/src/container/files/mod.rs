@@ -181,7 +181,8 @@ impl Runtime {
     ///
     /// # Errors
     ///
-    /// As [`Self::file_stat`]. [`Error::Io`] when a file cannot be written; those before it stay.
+    /// As [`Self::file_stat`]. [`Error::Io`] when a file cannot be written; those before it stay. Also when
+    /// a container with volumes has stopped meanwhile.
     pub async fn write_files(
         &self,
         id: &str,
@@ -192,8 +193,11 @@ impl Runtime {
         const CALL: &str = "write files to a container";
         let root = self.root(id).await?;
         let copy_path = CopyPath::read(path);
+        let pid = root.pid;
+        let record = self.container(id).await?;
+        let has_volumes = !list::extension(&record).volumes.is_empty();
         let user = if how.for_user {
-            list::spec(&self.container(id).await?)?.process().as_ref().map(|process| {
+            list::spec(&record)?.process().as_ref().map(|process| {
                 let user = process.user();
                 (user.uid(), user.gid())
             })
@@ -221,7 +225,13 @@ impl Runtime {
             };
             unpack().map_err(Error::io(CALL))
         })
-        .await
+        .await?;
+        // Once the container has stopped, a volume or its log may move. These writes still go to the former place.
+        if has_volumes && pid.is_some() && self.running_pid(id).await? != pid {
+            let why = "the container stopped during the copy, so its volumes may lack the files: copy them again";
+            return Err(Error::io(CALL)(io::Error::new(io::ErrorKind::ResourceBusy, why)));
+        }
+        Ok(())
     }
 
     /// The root file system of a container as a tar, without mounts.

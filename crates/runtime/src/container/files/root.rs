@@ -28,6 +28,8 @@ const TURN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Root {
     pub(super) top: Top,
+    /// The container's first process; `None` if it didn't run when this was opened.
+    pub(super) pid: Option<u32>,
     /// The mounts last as long as their namespace.
     _mounts: OwnedFd,
     /// Keeps a container that does not run from being started or removed.
@@ -140,22 +142,31 @@ impl Runtime {
 
     /// `None` when it does not run.
     async fn running_root(&self, id: &str) -> Result<Option<Root>, Error> {
-        let pid = |status| match status {
-            Status::Running { pid } | Status::Paused { pid } => Some(pid),
-            _ => None,
-        };
-        let Some(first) = pid(self.status(id).await?) else { return Ok(None) };
+        let Some(first) = self.running_pid(id).await? else { return Ok(None) };
         let path = |name: &str| format!("/proc/{first}/{name}");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = open(path("root"), flags, Mode::empty());
         let mounts = open(path("ns/mnt"), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         // Check the pid again: if the process ended before the open, the kernel may have reused its
         // pid.
-        if pid(self.status(id).await?) != Some(first) {
+        if self.running_pid(id).await? != Some(first) {
             return Ok(None);
         }
         let opened = dir.ok().zip(mounts.ok());
-        Ok(opened.map(|(dir, _mounts)| Root { top: Top(dir), _mounts, _turn: None }))
+        Ok(opened.map(|(dir, _mounts)| Root {
+            top: Top(dir),
+            pid: Some(first),
+            _mounts,
+            _turn: None,
+        }))
+    }
+
+    /// The container's first process; `None` when it does not run.
+    pub(super) async fn running_pid(&self, id: &str) -> Result<Option<u32>, Error> {
+        match self.status(id).await? {
+            Status::Running { pid } | Status::Paused { pid } => Ok(Some(pid)),
+            _ => Ok(None),
+        }
     }
 
     /// Performs mounts on a thread that has its own mount namespace.
@@ -171,7 +182,7 @@ impl Runtime {
                 let top = work(&dir)?;
                 let flags = OFlags::RDONLY | OFlags::CLOEXEC;
                 let mounts = open("/proc/thread-self/ns/mnt", flags, Mode::empty())?;
-                Ok(Root { top, _mounts: mounts, _turn: None })
+                Ok(Root { top, pid: None, _mounts: mounts, _turn: None })
             });
             thread?.join().map_err(|_| io::Error::other("the thread broke off"))?
         };
