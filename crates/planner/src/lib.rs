@@ -156,6 +156,7 @@ pub use review::conflicts::{ConflictPolicy, check_heartbeat};
 pub use review::refusal::SpecConflict;
 pub use review::route_auth::closed_routes;
 pub use review::scheduled_jobs::check_scheduled_job;
+pub use review::writers::check_rotation_writers;
 pub use round::dirty::{Dirty, Scope};
 pub use round::{plan, round};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};

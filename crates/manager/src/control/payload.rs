@@ -191,6 +191,8 @@ impl Control {
         {
             return Err(Status::failed_precondition(refusal.to_string()));
         }
+        swarm_planner::check_rotation_writers(&snapshot, &changes)
+            .map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         self.change_all(request, Vec::new(), changes).await?;
         self.changed_payload::<P>(version)
     }

@@ -185,6 +185,25 @@ pub(crate) fn beside_repairs(effect: &Effect<'_>, after: &Snapshot) -> Vec<Secon
     found
 }
 
+/// Checks the `changes` of a secret's or config's rotation, which also restarts a server that has exited.
+///
+/// # Errors
+///
+/// Such a server would start while a plain container or a job of `swarm run --like` writes to its data.
+pub fn check_rotation_writers(view: &Snapshot, changes: &[Change]) -> Result<(), WriterRefusal> {
+    // The write itself reports changes that the state refuses.
+    let Ok(effect) = Effect::of(view, changes) else { return Ok(()) };
+    let Some(writer) = beside_repairs(&effect, &effect.after).pop() else { return Ok(()) };
+    Err(WriterRefusal::Requested {
+        data: writer.data.to_string(),
+        writers: writer.writers,
+        advice: format!(
+            "the rotation would start service {} again, so end the other writer first",
+            writer.service
+        ),
+    })
+}
+
 fn is_down(view: &Snapshot, service: &Service) -> bool {
     service.is_stopped() || is_finished(view, service)
 }

@@ -143,6 +143,40 @@ fn server_that_comes_back_is_checked_against_the_repair_of_its_files() {
     }
 }
 
+#[test]
+fn rotation_is_refused_while_it_would_start_a_server_beside_its_repair() {
+    let mut db = writer("db", "db:1", "pg");
+    db.spec.task.restart.condition = RestartCondition::None;
+    let mut rig = Rig::new(1);
+    rig.deploy(&with_secret(stack([db]), "old"));
+    let db = rig.service("db").id;
+    let task = rig.world.wanted_in(db, 1).id;
+    rig.world.report(task, TaskState::Failed);
+    rig.pass(10);
+    let view = rig.world.view();
+    let old = view.secret_by_name("key").unwrap();
+    let labels = [(swarm_types::spec::VERSION_OF_LABEL.to_owned(), "key".to_owned())].into();
+    let new = testkit::objects::secret(rig.ids.draw(), old.spec.clone());
+    let version = swarm_types::ObjectId::Secret(new.id);
+    let rotation = [
+        Change::RenameSecret(old.id, Annotations::of(Kind::Payload, "key.v1".to_owned(), labels)),
+        Change::CreateSecret(Box::new(new)),
+        Change::UseVersion(db, version),
+    ];
+    let check = |rig: &Rig| swarm_planner::check_rotation_writers(&rig.world.view(), &rotation);
+    assert_eq!(check(&rig), Ok(()));
+
+    let job = run_like_db(&mut rig, &["repair"]);
+    rig.pass(10);
+    let refusal = check(&rig).unwrap_err().to_string();
+    assert!(refusal.contains("the rotation would start service db again"), "{refusal}");
+
+    let task = rig.world.wanted(job).pop().unwrap().id;
+    rig.world.report(task, TaskState::Complete);
+    rig.pass(1);
+    assert_eq!(check(&rig), Ok(()));
+}
+
 /// A warning would also prevent an automatic rollback.
 #[test]
 fn command_that_began_beside_the_server_is_no_repair() {
