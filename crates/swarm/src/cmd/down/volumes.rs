@@ -29,6 +29,8 @@ struct Claims {
     unlabeled: Vec<String>,
     /// Services outside the stack mount them. Only exact names count.
     foreign: Vec<String>,
+    /// The files were read, so `external` is complete.
+    has_files: bool,
 }
 
 impl Claims {
@@ -62,6 +64,10 @@ impl Claims {
         }
         if volume.is_some_and(|it| it.stack != stack) {
             return Some("it doesn't belong to this stack");
+        }
+        // The mounts of `volumes_from` and of an external volume look the same.
+        if has(&self.unlabeled, name) && !self.has_files {
+            return Some("only the compose files can tell whether it is external");
         }
         if self.foreign.iter().any(|it| it == name) {
             return Some("a service outside this stack mounts it");
@@ -108,6 +114,7 @@ pub(super) async fn choose(
     let mut claims = Claims::default();
     if !project.sources.is_empty() {
         let files = project.load().context("cannot tell which volumes are external")?;
+        claims.has_files = true;
         for (name, is_external) in files.declared_volumes(stack) {
             let list = if is_external { &mut claims.external } else { &mut claims.own };
             list.push(name);
@@ -196,7 +203,13 @@ mod tests {
             ("shop", "own external", "", Some("it is external")),
             ("shop", "external", "/data", Some("it is external")),
             ("shop", "own unlabeled", "", Some("it is external")),
-            ("shop", "unlabeled", "/data", None),
+            ("shop", "unlabeled files", "/data", None),
+            (
+                "shop",
+                "unlabeled",
+                "/data",
+                Some("only the compose files can tell whether it is external"),
+            ),
             ("shop", "own foreign", "", Some("a service outside this stack mounts it")),
             ("shop", "foreign", "/data", Some("a service outside this stack mounts it")),
             ("blog", "own", "", Some("it doesn't belong to this stack")),
@@ -211,6 +224,7 @@ mod tests {
                 external: list("external"),
                 unlabeled: list("unlabeled"),
                 foreign: list("foreign"),
+                has_files: claimed.contains("files"),
             };
 
             assert!(claims.candidates(&cluster, "shop").contains("pg"));
