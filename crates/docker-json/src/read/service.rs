@@ -63,6 +63,14 @@ pub(super) fn word<T: Copy + Default>(
 }
 
 fn mode(spec: &docker::ServiceMode) -> Result<ServiceMode, ReadError> {
+    if let Some(job) = &spec.replicated_job {
+        let counts =
+            [("TotalCompletions", job.total_completions), ("MaxConcurrent", job.max_concurrent)];
+        // The managers read 0 as "not set", and would run the job.
+        if let Some((key, _)) = counts.into_iter().find(|(_, count)| *count == Some(0)) {
+            return Err(invalid("Mode.ReplicatedJob", key, "at least 1"));
+        }
+    }
     let replicated =
         |it: &docker::Replicated| ServiceMode::Replicated { replicas: it.replicas.unwrap_or(1) };
     let job = |it: &docker::ReplicatedJob| {

@@ -181,6 +181,21 @@ fn what_the_stock_client_sends_is_read() {
 }
 
 #[test]
+fn job_with_a_count_of_zero_is_refused() {
+    for key in ["TotalCompletions", "MaxConcurrent"] {
+        let read = |count: u64| {
+            let sent = serde_json::json!({ "Mode": { "ReplicatedJob": { key: count } } });
+            service(decode(&sent).unwrap(), &Networks::default())
+        };
+
+        let refusal = read(0).unwrap_err().to_string();
+
+        assert!(refusal.contains(&format!("{key}: expected at least 1")), "{refusal}");
+        assert!(read(1).is_ok(), "{key}");
+    }
+}
+
+#[test]
 fn networks_are_meant_by_id_or_name() {
     let id = IdSource::seeded(1).draw();
     let known = Networks(vec![(id, text("back"))]);

@@ -162,6 +162,9 @@ fn edited(args: Update, service: &Service) -> anyhow::Result<ServiceSpec> {
     }
     if let Some(wanted) = args.max_concurrent {
         match &mut spec.mode {
+            ServiceMode::ReplicatedJob { .. } if wanted == 0 => {
+                anyhow::bail!("a job needs at least one task: --max-concurrent cannot be 0")
+            }
             ServiceMode::ReplicatedJob { max_concurrent, .. } => *max_concurrent = wanted,
             _ => anyhow::bail!("--max-concurrent can only be used with replicated-job mode"),
         }

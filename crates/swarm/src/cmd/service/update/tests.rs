@@ -30,6 +30,16 @@ fn update_without_flags_changes_nothing() {
 }
 
 #[test]
+fn job_cannot_be_limited_to_zero_tasks() {
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 2 };
+    let job = ServiceSpec { mode, ..fixture::service("web", 1).spec };
+
+    let refusal = update(job, &["--max-concurrent", "0"]).unwrap_err().to_string();
+
+    assert!(refusal.contains("cannot be 0"), "{refusal}");
+}
+
+#[test]
 fn plain_flags_set_and_leave_the_rest() {
     let spec = after(&[
         &["--limit-memory", "1m", "--hostname", "a"],
