@@ -72,7 +72,7 @@ Labels:
   swarm.backup.keep        Backups to keep, or all [default: within=48h,daily=7,weekly=4]
   swarm.backup.before      Shell command that runs in a task before each backup, such as a dump
   swarm.backup.service     Service in whose task that command runs
-  swarm.backup.path        Only folder of the volume that is saved, without a pause
+  swarm.backup.path        Only folder that is saved; only swarm.volume.log still causes a pause
   swarm.volume.history     How far the volume can go back, such as 24h; this is not a backup
   swarm.volume.standby     Interval of the standby copies on another node, such as 10s
   swarm.volume.log         Folder that stays outside the pool for faster commits, such as pg_wal
