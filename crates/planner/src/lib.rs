@@ -170,7 +170,7 @@ pub use volumes::members::{check_per_node, check_reset};
 pub use volumes::operations::auto_failover::delay_failovers;
 pub use volumes::operations::refusal::OperationRefusal;
 pub use volumes::pool::{departures, log_awaits_stop, pending_conversions};
-pub use volumes::recovery::lost_with;
+pub use volumes::recovery::{left_writes_warning, lost_with};
 pub use volumes::refusal::{VolumeRefusal, WriterRefusal};
 pub use volumes::{
     JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,

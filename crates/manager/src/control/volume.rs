@@ -361,8 +361,9 @@ pub(super) fn check_removal(
     let names = names.join(", ");
     let tied = tied_services(snapshot, node.id).into_iter();
     let tied = tied.map(|it| format!("{it}, so its tasks wait until that host joins again"));
+    let warnings = tied.chain(swarm_planner::left_writes_warning(snapshot, node));
     if names.is_empty() {
-        return Ok(tied.collect());
+        return Ok(warnings.collect());
     }
     if !force {
         let name = node.reference(snapshot.nodes().map(AsRef::as_ref));
@@ -382,7 +383,7 @@ pub(super) fn check_removal(
         "these volumes are lost to the cluster, and their tasks wait: {names}; their data stays on \
          {host}: if it joins again, run `swarm volume adopt VOLUME {host}`"
     );
-    Ok(tied.chain([lost]).collect())
+    Ok(warnings.chain([lost]).collect())
 }
 
 /// The services that a drain of the node stops, for the user.

@@ -182,6 +182,16 @@ pub(crate) fn left_writes_cost(view: &Snapshot, node: &Node) -> Option<String> {
     Some(format!("gives up the writes that a failover has left only in {}", names.join(", ")))
 }
 
+/// The warning for the removal of a node on which failovers have left writes; `None` for other nodes.
+#[must_use]
+pub fn left_writes_warning(view: &Snapshot, node: &Node) -> Option<String> {
+    let cost = left_writes_cost(view, node)?;
+    let host = &node.description.hostname;
+    Some(format!(
+        "the cluster {cost}; the files stay on {host}, so save them before you erase its disk"
+    ))
+}
+
 /// The text that follows a command which removes the node: a space and, in parentheses, the loss of the writes
 /// that failovers have left there. Empty without such writes.
 #[must_use]

@@ -101,6 +101,10 @@ fn writes_left_by_a_failover_are_rescued_before_their_removal() {
     let of_node = find(&rig, &format!("node/{}", rig.nodes[0])).expect("it is down").advice;
     assert_eq!(losses(&of_node), [Loss::Nothing, Loss::RecentWrites]);
     assert_has(&of_node, "node rm n0` (gives up the writes that a failover has left only in pg");
+    let view = rig.world.view();
+    let warning = |node| swarm_planner::left_writes_warning(&view, view.node(&node).unwrap());
+    assert!(warning(rig.nodes[0]).is_some_and(|text| text.contains("the files stay on n0")));
+    assert_eq!(warning(rig.nodes[1]), None);
 }
 
 #[test]
