@@ -211,7 +211,8 @@ pub fn versions(service: &ServiceView) -> String {
 /// Running and desired tasks, as in `2/3`; `-` for a job and a removed service.
 #[must_use]
 pub fn tasks(service: &ServiceView) -> String {
-    if service.is_job || service.action == DeployAction::Remove && service.desired == 0 {
+    let is_removed = service.action == DeployAction::Remove && service.desired == 0;
+    if service.is_job || service.is_periodic || is_removed {
         "-".to_owned()
     } else {
         format!("{}/{}", service.serving, service.desired)
@@ -289,6 +290,7 @@ pub fn progress(deployment: &DeploymentView, service: &ServiceView) -> String {
         RolloutState::RollingBack => "trying to roll back".to_owned(),
         RolloutState::Healthy if service.action == DeployAction::Remove => "removed".to_owned(),
         RolloutState::Healthy if service.is_job && service.serving == 0 => "completed".to_owned(),
+        RolloutState::Healthy if service.is_periodic => "saved, not run".to_owned(),
         RolloutState::Healthy if service.waits_for.is_some() => "running".to_owned(),
         RolloutState::Healthy => "done".to_owned(),
         RolloutState::RolledBack if service.old_image.is_empty() => "removed again".to_owned(),
@@ -342,6 +344,7 @@ mod tests {
             state,
             is_irreversible: false,
             is_job: false,
+            is_periodic: false,
             old_image: images[0].to_owned(),
             new_image: images[1].to_owned(),
             old_commit: None,
@@ -370,6 +373,15 @@ mod tests {
         ];
         assert_eq!(lines, expected);
         assert!(table(&deployment(DeploymentState::Completed, Vec::new())).is_empty());
+    }
+
+    #[test]
+    fn check_or_scheduled_job_is_not_shown_as_done() {
+        let check = service("check", ["app:7", "app:8"], RolloutState::Healthy);
+        let check = ServiceView { is_periodic: true, serving: 0, ready: 0, desired: 1, ..check };
+        let release = deployment(DeploymentState::Completed, vec![check.clone()]);
+
+        assert_eq!([tasks(&check), status(&release, &check)], ["-", "saved, not run"]);
     }
 
     #[test]

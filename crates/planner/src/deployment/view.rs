@@ -135,6 +135,7 @@ fn service_view(
         state: status.state,
         is_irreversible: status.is_irreversible,
         is_job: entry.is_one_shot(service),
+        is_periodic: entry.spec.as_ref().is_some_and(|spec| spec.is_scheduled() || spec.is_check()),
         old_image: image(&entry.before),
         new_image: image(&entry.spec),
         old_commit: commit(entry.before.as_ref()),

@@ -381,6 +381,7 @@ fn migrated(kinds: &[RevisionKind], mounts: Vec<Mount>) -> Timeline {
             state: RolloutState::Healthy,
             is_irreversible: true,
             is_job: true,
+            is_periodic: false,
             old_image: "app".to_owned(),
             new_image: "app".to_owned(),
             old_commit: None,

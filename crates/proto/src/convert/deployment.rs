@@ -106,6 +106,7 @@ mirror!(ServiceView {
     state: word,
     is_irreversible: same,
     is_job: same,
+    is_periodic: same,
     old_image: same,
     new_image: same,
     old_commit: maybe,
