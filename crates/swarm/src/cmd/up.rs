@@ -120,6 +120,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
         swarm_types::labels::derive(&mut service.spec);
     }
+    require_active_service(&stack)?;
     project.check(&stack)?;
     args.selection.apply(&mut stack, &mut builds, client, out).await?;
     travel::apply(&mut stack, &writable, &environment, client, out).await?;
@@ -272,6 +273,15 @@ fn address(host: IpAddr, port: &PortConfig) -> String {
     }
 }
 
+/// Fails if the profiles leave out all services, because the stack would be reported as up to date.
+fn require_active_service(stack: &Stack) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !stack.services.is_empty() || stack.disabled.is_empty(),
+        "no service selected: each has a profile, so choose one with --profile"
+    );
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -279,6 +289,23 @@ mod tests {
     use swarm_compose::{Dialect, Source};
 
     use super::*;
+
+    #[test]
+    fn profiles_that_leave_no_service_are_refused() {
+        for (chosen, is_accepted) in [(vec![], false), (vec!["web".to_owned()], true)] {
+            let text = "services: {a: {image: a, profiles: [web]}}".to_owned();
+            let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
+            let host = files::Environment::default();
+            let mut project =
+                swarm_compose::load(sources, Path::new("/"), &host, Dialect::Compose, true)
+                    .unwrap();
+            project.choose_profiles(&chosen);
+
+            let stack = project.stack("s", &host).unwrap();
+
+            assert_eq!(require_active_service(&stack).is_ok(), is_accepted, "{chosen:?}");
+        }
+    }
 
     #[test]
     fn remote_deploy_needs_a_constraint_for_a_service_with_devices() {
