@@ -262,7 +262,7 @@ fn notice_that_applies_to_many_services_takes_one_line() {
     let text = "
 x-common: &common
   image: a${IMAGE}${TAG}
-  pull_policy: never
+  pull_policy: daily
   mac_address: 02:42:ac:11:00:02
 services:
   a: *common
@@ -280,8 +280,8 @@ services:
     ];
     assert_eq!(project.warnings, of_files);
     let of_stack = [
-        "services.a.pull_policy: `never` works like `missing`; a node pulls an image that no node \
-         has loaded or built (same for b, c)",
+        "services.a.pull_policy: `daily` works like `missing`; `swarm up --pull` takes a newer \
+         image (same for b, c)",
         "services.d.pull_policy: `build` works like `missing`; `swarm up --build` builds the image again",
     ];
     assert_eq!(stack.warnings, of_stack);

@@ -128,6 +128,8 @@ pub struct StackService {
     pub keeps_image: bool,
     /// The files say `pull_policy: always`.
     pub always_pulls: bool,
+    /// The files say `pull_policy: never`.
+    pub never_pulls: bool,
     /// As [`StackServiceSpec::tag_lookup`]. The files alone never set it.
     pub tag_lookup: Option<TagLookup>,
     /// The files name a `failure_action` for updates.

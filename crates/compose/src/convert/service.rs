@@ -87,6 +87,7 @@ pub(super) fn service(
     Ok(StackService {
         keeps_image: false,
         always_pulls: service.pull_policy == "always",
+        never_pulls: service.pull_policy == "never",
         tag_lookup: None,
         spec,
         networks: networks(key, service, config, namespace, &path)?,

@@ -80,8 +80,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 fn pull_policy(key: &str, service: &Service) -> Option<Notice> {
     let policy = service.pull_policy.as_str();
     let advice = match policy {
-        "" | "always" | "missing" | "if_not_present" => return None,
-        "never" => "a node pulls an image that no node has loaded or built",
+        "" | "always" | "missing" | "if_not_present" | "never" => return None,
         "build" => "`swarm up --build` builds the image again",
         _ => "`swarm up --pull` takes a newer image",
     };

@@ -115,6 +115,7 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
             ("ports: ['80:81']", "protocol: Tcp, target: 81, published: 80, mode: Ingress"),
             ("privileged: true", "privileged: true"),
             ("pull_policy: always", "always_pulls: true"),
+            ("pull_policy: never", "never_pulls: true"),
             ("read_only: true", "read_only: true"),
             ("restart: always", "condition: Any"),
             ("restart: 'on-failure:9'", "condition: OnFailure"),

@@ -148,6 +148,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         node: here,
         ..args.on_failure.options()
     };
+    images::refuse_pulls(&mut stack, &builds, args.compose.pull, client).await?;
     let builds = images::choose(&mut stack, builds, &args.builds, client, out).await?;
     if args.images.resolve_image.is_none() {
         images::request_tag_lookups(&mut stack, &builds, args.compose.pull);

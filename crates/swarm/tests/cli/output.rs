@@ -34,7 +34,7 @@ volumes:
 const MANY: &str = "
 x-common: &common
   image: app:1
-  pull_policy: never
+  pull_policy: daily
 services:
   a: {<<: *common, volumes: ['a:/data']}
   b: {<<: *common, volumes: ['b:/data']}
@@ -48,7 +48,7 @@ fn notices_for_several_services_are_folded() {
         shop.push("app:1", Image::default());
 
         shop.run("swarm up --dry-run");
-        shop.edit(&MANY.replace("pull_policy: never", "privileged: true"));
+        shop.edit(&MANY.replace("pull_policy: daily", "privileged: true"));
         shop.run("swarm stack deploy -c compose.yaml --dry-run shop");
     });
 }

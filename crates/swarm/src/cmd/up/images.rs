@@ -7,6 +7,8 @@
 //! | that the stack has built or loaded | the stack |
 //! | that the stack has pulled | its registry, unless the node has a build of that name; or else the stack |
 //! | that the stack lacks | an image that an admin has loaded, its registry, or else a new build |
+//!
+//! With `pull_policy: never`, a new build takes the place of the registry.
 
 use swarm_client::{Client, ClientError, Image, ResolvedImage};
 use swarm_compose::{Build, Stack};
@@ -58,6 +60,34 @@ enum Source {
     Registry,
 }
 
+/// Fails if a service with `pull_policy: never` has neither one of the `builds` nor a loaded image. An image
+/// that was pulled earlier doesn't count, because another node would pull it again.
+pub(super) async fn refuse_pulls(
+    stack: &mut Stack,
+    builds: &[Build],
+    pull: Option<Pull>,
+    client: &Client,
+) -> anyhow::Result<()> {
+    // As in Compose, `--pull` overrides `pull_policy`.
+    if pull.is_some() {
+        stack.services.iter_mut().for_each(|service| service.never_pulls = false);
+    }
+    for service in stack.services.iter().filter(|service| service.never_pulls) {
+        let image = service.spec.image();
+        if builds.iter().any(|build| build.image == image) {
+            continue;
+        }
+        let found = look_up(image, client).await?;
+        anyhow::ensure!(
+            found.is_some_and(|found| !is_from_registry(&found)),
+            "service {} has `pull_policy: never`, but nodes would have to pull image {image}: load \
+             it with `swarm image load`, or remove that key",
+            service.spec.annotations.name
+        );
+    }
+    Ok(())
+}
+
 /// Sets the images of `stack` that need no build, and returns the other builds.
 pub(super) async fn choose(
     stack: &mut Stack,
@@ -96,6 +126,7 @@ pub(super) async fn choose(
                 ));
                 users.iter_mut().for_each(|it| pin_build(&mut it.spec, &digest));
             }
+            Source::Registry if users.iter().any(|user| user.never_pulls) => missing.push(build),
             Source::Registry => {}
         }
     }
@@ -187,10 +218,14 @@ async fn source(
     }
     let found = if build.is_named { look_up(&build.image, client).await? } else { None };
     Ok(match found {
-        Some(it) if !it.is_loaded && it.worker.is_empty() => Source::Registry,
+        Some(it) if is_from_registry(&it) => Source::Registry,
         _ if !stored.is_empty() => from_stack(),
         _ => Source::Build,
     })
+}
+
+const fn is_from_registry(image: &ResolvedImage) -> bool {
+    !image.is_loaded && image.worker.is_empty()
 }
 
 /// `None` if neither a registry nor a node gives the image.

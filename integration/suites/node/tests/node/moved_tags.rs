@@ -103,7 +103,13 @@ fn story_up_keeps_its_image_until_a_pull_changes_its_platform() {
     assert!(rig.runs("up --pull missing", &["2", "1"]));
     assert!(!rig.runs("up", &["3", "3"]));
 
+    let never = [("db", "volumes: ['./files:/files']"), ("web", "pull_policy: never")];
+    rig.write(&never);
+    assert!(rig.swarm("up").refusal().contains("would have to pull"));
+    assert!(!rig.runs("up --pull missing", &["3", "3"]));
+
     rig.registry = None;
+    rig.write(&[("db", "volumes: ['./files:/files']"), ("web", "pull_policy: always")]);
     assert!(rig.swarm("up").refusal().contains("cannot pull image"));
     rig.write(&[("db", "volumes: ['./files:/files']"), ("web", "environment: [A=1]")]);
     assert!(!rig.runs("up", &["3", "3"]));
@@ -112,6 +118,7 @@ fn story_up_keeps_its_image_until_a_pull_changes_its_platform() {
     let local = image(&format!("{}/db:latest", rig.host), "local");
     local.write(Format::Oci, fs::File::create(&archive).unwrap()).unwrap();
     let _ = rig.swarm("image load -i local.tar").ok();
+    rig.write(&never);
     assert!(!rig.runs("up", &["local", "local"]));
 }
 
