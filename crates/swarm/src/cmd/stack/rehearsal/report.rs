@@ -71,7 +71,11 @@ pub(super) fn next_steps(rehearsal: &Rehearsal) -> Vec<String> {
         return Vec::new();
     }
     let fork = rehearsal.fork();
-    let mut steps = vec![format!("Read its logs with `swarm stack logs {fork}`.")];
+    let mut steps = Vec::new();
+    // Logs explain only a service's failure. After a failed restore or copy, there may be none.
+    if rehearsal.outcome.as_ref().is_some_and(|outcome| !outcome.service.is_empty()) {
+        steps.push(format!("Read its logs with `swarm stack logs {fork}`."));
+    }
     if rehearsal.keeps_fork {
         steps.push(format!(
             "The fork stays, with a copy of the data. Remove it before the next rehearsal: \
@@ -228,13 +232,16 @@ mod tests {
 
     #[test]
     fn logs_and_the_kept_fork_are_mentioned_only_if_they_exist() {
-        let removed = ended(Verdict::Failed, "why");
+        let mut removed = ended(Verdict::Failed, "why");
+        removed.outcome.as_mut().unwrap().service = "shop-rehearsal_db".to_owned();
         let kept = Rehearsal { keeps_fork: true, ..removed.clone() };
-        let unmade = Rehearsal { data_at: Timestamp::default(), ..kept.clone() };
+        let unrestored = Rehearsal { keeps_fork: true, ..ended(Verdict::Failed, "why") };
+        let unmade = Rehearsal { data_at: Timestamp::default(), ..unrestored.clone() };
         let passed = Rehearsal { keeps_fork: true, ..ended(Verdict::Verified, "") };
 
         assert_eq!(next_steps(&removed), ["Read its logs with `swarm stack logs shop-rehearsal`."]);
         assert!(next_steps(&kept)[1].starts_with("The fork stays"));
+        assert_eq!(next_steps(&unrestored), &next_steps(&kept)[1..]);
         assert!(next_steps(&unmade).is_empty());
         let is_kept = [&removed, &kept, &unmade, &passed].map(|it| json(it)["KeepsFork"] == true);
         assert_eq!(is_kept, [false, true, false, false]);
