@@ -135,14 +135,17 @@ fn pinned(
 ) -> Result<Option<VolumeRule>, TaskFault> {
     let mut first_placed: Option<(&Volume, &Node)> = None;
     for &volume in volumes {
+        let lacks_copy = volume.annotations.is_fork_copy() && volume.copy == CurrentCopy::Initial;
         if let Some(operation) = volume.blocking_operation() {
+            // A restore fills a fork's volume, but the user has asked for none.
+            let operation = if lacks_copy { "first copy" } else { operation.kind.as_str() };
             return Err(TaskFault::AwaitsVolumeOperation {
                 volume: volume.name().to_owned(),
-                operation: operation.kind.as_str().to_owned(),
+                operation: operation.to_owned(),
             });
         }
         // A fork's volume must not start empty before its data is copied.
-        if volume.annotations.is_fork_copy() && volume.copy == CurrentCopy::Initial {
+        if lacks_copy {
             let stack = volume.stack.clone();
             return Err(TaskFault::ForkNotCopied { volume: volume.name().to_owned(), stack });
         }

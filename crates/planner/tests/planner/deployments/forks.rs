@@ -617,6 +617,8 @@ fn deploy_waits_for_a_slow_copy_and_fails_with_its_cause() {
     let status = |rig: &Rig| rig.world.view().deployments_of("f").last().unwrap().status.clone();
     rig.pass(30);
     assert_eq!(status(&rig).state, DeploymentState::Running);
+    let task = rig.world.wanted(rig.service("f_db").id).pop().unwrap();
+    assert_eq!(task.status.error(), "waits for the first copy of volume f_data");
 
     let full = CopyFault::NoSpace { needed: 2 << 20, free: 1 << 20 };
     report(&mut rig, "f_data", &JobReport::Failed(full.into()));
