@@ -547,10 +547,11 @@ fn conversions(view: &Snapshot, mounts: &[TrackedMount]) -> Vec<Notice> {
     mounts.iter().filter_map(|it| announcement(view, &it.name)).collect()
 }
 
+/// Names no order, because a routed service has start-first without asking for it.
 fn stops_first(data: &Data) -> String {
     format!(
-        "on one node the old task stops first, despite the order start-first: {data} must not have two \
-         writers"
+        "on one node the old task stops first in an update, whatever the order: {data} must not have \
+         two writers"
     )
 }
 

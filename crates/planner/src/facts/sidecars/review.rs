@@ -148,8 +148,8 @@ fn order_warning(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String>
     let sidecar_name = &sidecar.annotations.name;
     let primary_name = &primary.annotations.name;
     Some(format!(
-        "service {primary_name} has the sidecar {sidecar_name}, so its old task stops first, \
-         despite the order start-first"
+        "service {primary_name} has the sidecar {sidecar_name}, so its old task stops first in an \
+         update, whatever the order"
     ))
 }
 

@@ -103,7 +103,7 @@ fn warnings_name_differences_from_docker() {
             scale(spec, 2);
             spec.task.placement.max_replicas = 2;
         }),
-        ("the old task stops first", |spec| {
+        ("the old task stops first in an update, whatever the order", |spec| {
             spec.update =
                 Some(UpdateConfig { order: UpdateOrder::StartFirst, ..Default::default() });
         }),
