@@ -1,10 +1,12 @@
 //! Starts a rehearsal, and follows it to its verdict. The managers drive it, and remove its fork afterwards.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_types::fork::{Fork, ForkRequest};
+use swarm_types::object::volume_operation::{OperationKind, OperationOutcome};
 use swarm_types::rehearsal::{Outcome, Phase, Rehearsal, Trigger, Verdict};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{ClusterTime, RequestId, Timestamp};
@@ -14,7 +16,7 @@ use tonic::Status;
 use crate::retry::{Effect, call, read};
 use crate::services::request_id;
 use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
-use crate::{Client, ClientError, LogFilter, LogQuery};
+use crate::{Client, ClientError, Consistency, LogFilter, LogQuery};
 
 /// How long a rehearsal waits for the end of other ones.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -67,6 +69,9 @@ impl Client {
         let started =
             self.start_in_turn(&stack.name, Trigger::Release, options, &mut progress).await?;
         let ready = self.await_phase(started, Phase::Ready, &mut progress).await?;
+        for warning in self.warnings_of_fork(&ready).await {
+            progress(RehearsalProgress::Warning(&warning));
+        }
         if ready.phase == Phase::Ready {
             match self.send_release(&ready, stack, deploy).await {
                 // The rehearsal has ended meanwhile, and its record says why.
@@ -250,6 +255,21 @@ impl Client {
         })
     }
 
+    /// The [`copy_warnings`] of the fork's volumes, which go with the fork soon after the verdict. Empty if
+    /// the managers don't answer, so that the caller still gets the verdict.
+    async fn warnings_of_fork(&self, rehearsal: &Rehearsal) -> BTreeSet<String> {
+        // The rehearsal has not started, so a fork with that name is an earlier one.
+        if rehearsal.data_at == Timestamp::default() {
+            return BTreeSet::new();
+        }
+        let Ok(rows) = self.cluster_volumes(Consistency::Linearizable).await else {
+            return BTreeSet::new();
+        };
+        let fork = rehearsal.fork();
+        let own = rows.value.iter().map(|row| &row.volume).filter(|volume| volume.stack == fork);
+        copy_warnings(own.filter_map(|volume| volume.activity.outcome(OperationKind::Restore)))
+    }
+
     async fn has_verdict(&self, rehearsal: &Rehearsal) -> bool {
         let all = self.rehearsals(&rehearsal.stack).await.unwrap_or_default();
         all.iter().any(|stored| stored.id == rehearsal.id && stored.outcome.is_some())
@@ -285,6 +305,15 @@ impl Client {
     }
 }
 
+/// What went wrong in the restores that filled a fork, such as a node that missed the others' instant. The
+/// volumes of one restore all have the same warnings.
+fn copy_warnings<'a>(restores: impl Iterator<Item = &'a OperationOutcome>) -> BTreeSet<String> {
+    restores
+        .flat_map(|restore| &restore.warnings)
+        .map(|warning| format!("the fork got its data, but {}", warning.with_advice()))
+        .collect()
+}
+
 fn in_the_way(message: String) -> ClientError {
     ClientError::Refused(Box::new(Status::failed_precondition(message)))
 }
@@ -316,5 +345,36 @@ fn not_started(stack: &str, trigger: Trigger, cause: String) -> Rehearsal {
         }),
         last_success: None,
         earlier_failure: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::OperationId;
+    use swarm_types::fault::OperationWarning;
+
+    use super::*;
+
+    #[test]
+    fn missed_instant_is_reported_once_for_all_volumes() {
+        let in_time = OperationOutcome {
+            id: OperationId::MIN,
+            kind: OperationKind::Restore,
+            ended_at: ClusterTime::default(),
+            fault: None,
+            warnings: Vec::new(),
+            pause: Duration::ZERO,
+        };
+        let missed = OperationWarning::NotOneInstant { volumes: vec!["pg".to_owned()] };
+        let late = OperationOutcome { warnings: vec![missed], ..in_time.clone() };
+
+        let warnings = Vec::from_iter(copy_warnings([&late, &in_time, &late].into_iter()));
+
+        assert_eq!(warnings.len(), 1);
+        assert!(
+            warnings[0].contains("volume pg was not saved at the same instant"),
+            "{warnings:?}"
+        );
+        assert!(copy_warnings(std::iter::once(&in_time)).is_empty());
     }
 }
