@@ -10,7 +10,7 @@ use serde_json::Value;
 use swarm_types::volume_policy::Retention;
 
 use super::run::{self, Access, Run};
-use super::snapshot::{self, BACKUP_TAG, BYTES_TAG, FILES_TAG};
+use super::snapshot::{self, BACKUP_TAG, BYTES_TAG, FILES_TAG, UNCONFIRMED_TAG};
 use super::{BackupOptions, DATA, Reading, Repository, Snapshot, Tags, expired, folder, unchanged};
 use crate::sandbox::Sandbox;
 use crate::space::{Usage, check_space};
@@ -61,8 +61,11 @@ impl Repository {
         };
         let part = Path::new(options.path.unwrap_or_default());
         let files = changes::check_and_count(folder, part).await?;
-        // A part is read from the live volume, where files may vanish.
-        let files_tag = options.path.is_none().then(|| format!("--tag={FILES_TAG}{files}"));
+        let completeness_tag = match options.path {
+            // A part is read from the live volume, where files come and go, so a count proves nothing.
+            Some(_) => format!("--tag={UNCONFIRMED_TAG}"),
+            None => format!("--tag={FILES_TAG}{files}"),
+        };
         let bytes = match options.path {
             Some(path) => crate::space::bytes_of(folder, path).await?,
             None => options.bytes,
@@ -81,8 +84,7 @@ impl Repository {
                 .args(if parent.is_some() { BACKUP_CHANGED } else { BACKUP })
                 .args(parent.clone())
                 .args(rate_limit.map(|kibibytes| format!("--limit-upload={kibibytes}")))
-                .args([tags.clone()])
-                .args(files_tag.clone())
+                .args([tags.clone(), completeness_tag.clone()])
                 .args(options.tags.arguments(&self.writer()?.id))
                 .args([target.clone()]);
             match self.save(run, options.id, on_progress).await {
@@ -93,10 +95,25 @@ impl Repository {
                     tracing::info!(%error, "this backup reads all files");
                     parent = None;
                 }
+                Ok(saved) if options.path.is_some() => return self.confirm(&saved).await,
                 saved => return saved,
             }
             self.unlock().await?;
         }
+    }
+
+    /// Removes [`UNCONFIRMED_TAG`] from the snapshot of a successful backup, which gives it another id.
+    async fn confirm(&self, saved: &Snapshot) -> Result<Snapshot, Error> {
+        let run = self.restic(Sandbox::default(), Access::Write(None))?;
+        // No short limit: on an append-only server, restic tries for 45 s to remove the original.
+        run.args(["tag", "--remove", UNCONFIRMED_TAG, saved.id.as_str()]).finish().await?;
+        // restic also exits with 0 if it couldn't write the copy, and doesn't print the copy's id.
+        let all = self.list(None).await?;
+        let copy = all.into_iter().find(|other| other.time == saved.time && other.id != saved.id);
+        copy.ok_or_else(|| Error::Program {
+            program: "restic",
+            message: "cannot mark the snapshot as complete".to_owned(),
+        })
     }
 
     /// The id of the snapshot from which a backup may take unchanged files; `None` if it must read all.
@@ -270,7 +287,8 @@ impl Repository {
     /// # Errors
     ///
     /// [`Error::Invalid`] if the folder is not empty. [`Error::IncompleteSnapshot`] if the snapshot
-    /// lacks files. [`Error::NoSnapshot`] if the id is not that of a volume's snapshot.
+    /// lacks files. [`Error::NoSnapshot`] if the id is not that of a volume's snapshot, or if the
+    /// backup of a part didn't finish.
     /// [`Error::NoSpace`] or [`Error::NoInodes`] if the disk fills up, and [`Error::Program`] if a
     /// file cannot be written for another reason. Otherwise as [`Self::check`]. The folder may then
     /// hold a part of the files.
@@ -293,12 +311,14 @@ impl Repository {
     }
 
     /// Requires `/data` as the only top folder. Other files would be restored into the memory of
-    /// the sandbox, and the volume would stay empty. Returns the number in [`FILES_TAG`], or zero.
+    /// the sandbox, and the volume would stay empty. Refuses a snapshot with [`UNCONFIRMED_TAG`].
+    /// Returns the number in [`FILES_TAG`], or zero.
     async fn require_volume(&self, snapshot: &str) -> Result<u64, Error> {
         require_id(snapshot)?;
         self.check_folder().await?;
         let mut has_data = false;
         let mut has_other = false;
+        let mut is_unconfirmed = false;
         let mut files = None::<u64>;
         let run = self.restic(Sandbox::default(), Access::Read)?;
         let listed = run.args(["ls", "--json", snapshot, "/"]).lines(|line| {
@@ -307,10 +327,16 @@ impl Repository {
             has_data |= is_data;
             has_other |= !is_data && entry["path"].is_string();
             let mut tags = entry["tags"].as_array().into_iter().flatten();
+            is_unconfirmed |= tags.clone().any(|tag| tag.as_str() == Some(UNCONFIRMED_TAG));
             let tagged = tags.find_map(|tag| tag.as_str()?.strip_prefix(FILES_TAG)?.parse().ok());
             files = files.or(tagged);
         });
         listed.await?;
+        if is_unconfirmed {
+            let reason = format!("{snapshot:.12} may lack files, because its backup didn't finish");
+            let advice = "choose another of `swarm volume snapshots VOLUME`, and add --snapshot ID";
+            return Err(Error::no_snapshot(reason, advice));
+        }
         if has_data && !has_other {
             return Ok(files.unwrap_or(0));
         }

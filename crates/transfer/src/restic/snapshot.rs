@@ -1,5 +1,6 @@
 //! Snapshots, their tags, and the rules that select one.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use serde::Deserialize;
@@ -16,6 +17,8 @@ pub(super) const BYTES_TAG: &str = "swarm.bytes=";
 /// The number of files that a snapshot of a whole volume must have. If restic cannot read a file, it
 /// saves the snapshot without that file, and with no sign of the failure.
 pub(super) const FILES_TAG: &str = "swarm.files=";
+/// A snapshot of a part of a volume has this tag until restic has exited without a failure.
+pub(super) const UNCONFIRMED_TAG: &str = "swarm.unconfirmed";
 const CLUSTER_TAG: &str = "swarm.cluster=";
 const STACK_TAG: &str = "swarm.stack=";
 const FORK_SOURCE_TAG: &str = "swarm.fork-source=";
@@ -112,12 +115,21 @@ struct Listed {
     time: String,
     paths: Option<Vec<String>>,
     tags: Option<Vec<String>>,
+    /// The id of the snapshot that `restic tag` has made this one from.
+    original: Option<String>,
 }
 
 /// Reads the output of `restic snapshots --json`, and sorts it oldest first.
 pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
     let listed: Option<Vec<Listed>> = serde_json::from_str(json).ok()?;
-    let snapshots = listed.into_iter().flatten().map(|listed| {
+    let mut listed = listed.unwrap_or_default();
+    // An append-only server keeps the unconfirmed snapshot beside its confirmed copy.
+    let copied: BTreeSet<String> = listed.iter().filter_map(|copy| copy.original.clone()).collect();
+    listed.retain(|snapshot| {
+        let is_unconfirmed = snapshot.tags.iter().flatten().any(|tag| tag == UNCONFIRMED_TAG);
+        !(is_unconfirmed && copied.contains(&snapshot.id))
+    });
+    let snapshots = listed.into_iter().map(|listed| {
         let tag = |prefix| listed.tags.iter().flatten().find_map(|tag| tag.strip_prefix(prefix));
         let path = listed.paths.iter().flatten().find(|path| *path != DATA);
         let text = |prefix| tag(prefix).unwrap_or_default().to_owned();
@@ -233,6 +245,20 @@ mod tests {
 
         assert_eq!([id(None), id(Some("latest")), id(Some("x"))], ["ab2"; 3]);
         assert_eq!(select(&snapshots, Some("ab1")).unwrap(), &snapshots[0]);
+    }
+
+    #[test]
+    fn list_hides_an_unconfirmed_snapshot_only_beside_its_copy() {
+        let time = "2026-01-01T11:00:00Z";
+        let list = serde_json::json!([
+            {"id": "copy", "time": time, "original": "confirmed"},
+            {"id": "confirmed", "time": time, "tags": [UNCONFIRMED_TAG]},
+            {"id": "killed", "time": time, "tags": [UNCONFIRMED_TAG]},
+        ]);
+
+        let snapshots = parse_list(&list.to_string()).unwrap();
+
+        assert_eq!(Vec::from_iter(snapshots.iter().map(|it| it.id.as_str())), ["copy", "killed"]);
     }
 
     #[test]

@@ -255,6 +255,26 @@ async fn restore_of_snapshot_that_lacks_a_file_fails() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn restore_of_a_part_whose_backup_did_not_finish_fails() {
+    let fixture = Fixture::with_repository().await;
+    let complete = fixture.backup("b1", Some("dump")).await.unwrap();
+    // This lock lets restic save a snapshot, but not confirm it.
+    fixture.kill_backup().await;
+    let second = fixture.root.clone().writing_as("second");
+    second.claim().await.unwrap();
+    let options = fixture.options("b2", Some("dump"));
+
+    let failed = second.volume("pg").backup(&fixture.folders.source, &options, &|_| ()).await;
+
+    assert!(matches!(failed, Err(Error::Locked { .. })), "{failed:?}");
+    let unconfirmed = fixture.repository.snapshots().await.unwrap().pop().unwrap();
+    let error = fixture.restore(&unconfirmed).await.unwrap_err().to_string();
+    assert!(error.contains("its backup didn't finish"), "{error}");
+    fixture.restore(&complete).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn backup_bad_path_is_refused() {
     let fixture = Fixture::new();
     sh(&fixture.folders.source, "ln -s /etc up");
