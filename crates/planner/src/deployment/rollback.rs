@@ -1,8 +1,7 @@
 //! Rollbacks of a stack: the automatic one after a failure, and the one that a user orders.
 //!
 //! Both remove no volume, start no job, and keep what users changed by hand since: numbers of replicas,
-//! and the data of secrets and configs. Only the manual one also keeps the protection that volumes have gained
-//! since: a failed release must not leave its labels behind.
+//! and the data of secrets and configs. Neither changes the labels of a volume.
 
 mod automatic;
 

@@ -232,7 +232,7 @@ fn claims_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &Serv
 }
 
 /// The spec's mounts of the volume, in any of its [`slots`].
-fn mounts_of(volume: &Volume, id: ServiceId, spec: &ServiceSpec) -> Vec<TrackedMount> {
+pub(super) fn mounts_of(volume: &Volume, id: ServiceId, spec: &ServiceSpec) -> Vec<TrackedMount> {
     let mounter = Mounter::of_spec(id, spec);
     slots(volume).flat_map(|slot| mounter.mounts_of(volume.name(), slot)).collect()
 }

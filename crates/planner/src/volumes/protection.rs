@@ -1,8 +1,16 @@
 //! The options that protect a volume's data.
 //!
-//! A deploy's plan lists those that it drops, and the user must confirm that.
+//! A deploy's plan lists those that it drops, and the user must confirm that. No rollback brings them back.
 
+use swarm_state::Snapshot;
+use swarm_types::ServiceId;
+use swarm_types::labels::Kind;
+use swarm_types::notice::Notice;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::VolumePolicy;
+
+use super::declaration::mounts_of;
 
 /// Something that a volume can lose when its labels change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,4 +58,38 @@ impl Protection {
             Self::AutoFailover => "automatic failover",
         }
     }
+}
+
+/// A warning for each protection that the `earlier` spec of a service asks for, and that a release has dropped
+/// since.
+pub(crate) fn still_dropped(view: &Snapshot, id: ServiceId, earlier: &ServiceSpec) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    for volume in view.volumes() {
+        for mount in mounts_of(volume, id, earlier) {
+            let wanted = &mount.fields.policy;
+            let declared = Annotations::of(Kind::Volume, String::new(), volume.declared.clone());
+            let undeclared = Protection::dropped(wanted, &declared.fields.policy);
+            for protection in Protection::dropped(wanted, volume.policy()) {
+                // `swarm volume update` has dropped it, not a release.
+                if !undeclared.contains(&protection) {
+                    continue;
+                }
+                // The spec says nothing about backups, so it doesn't ask for the default retention either.
+                if protection == Protection::Retention
+                    && wanted.retention.is_none()
+                    && wanted.schedule.is_none()
+                {
+                    continue;
+                }
+                notices.push(Notice::about(volume.name(), |name| {
+                    format!(
+                        "volume {name} stays without its {}, because a rollback changes no labels: \
+                         put the label back, and deploy again",
+                        protection.name()
+                    )
+                }));
+            }
+        }
+    }
+    notices
 }

@@ -22,6 +22,7 @@ use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
 use crate::volumes::images::successor;
+use crate::volumes::protection::still_dropped;
 
 /// Plans the rollback of a deployment that has failed, and updates the states of its services.
 pub(in crate::deployment) fn after_failure(
@@ -162,6 +163,13 @@ impl Rollback<'_> {
             return Err(DeployError::conflict(object, reason));
         }
         self.notices.extend(old_secrets::warnings(&self.release, self.written.iter()));
+        for entry in &self.deployment.services {
+            if let Some(earlier) = &entry.before
+                && let Some(service) = effect.after.service_by_name(&entry.name)
+            {
+                self.notices.extend(still_dropped(view, service.id, earlier));
+            }
+        }
         if let Some(failure) = status.failures.last_mut() {
             failure.warnings = review.conflicts_as_warnings();
             failure.warnings.extend(Notices::from_iter(self.notices).lines());

@@ -266,6 +266,30 @@ fn automatic_rollback_keeps_the_labels_that_its_release_declared() {
 }
 
 #[test]
+fn automatic_rollback_names_each_protection_that_stays_dropped() {
+    let files = |text: &str, web: &str| stack([labeled_db("db:1", text), service("web", web)]);
+    for (earlier, failed, dropped) in [
+        ("backup.schedule=@daily", "", Some("backup schedule")),
+        ("backup.keep=daily=9", "backup.keep=daily=2", Some("backup retention")),
+        ("volume.history=1h", "", Some("history")),
+        ("volume.standby=1h", "", Some("standby copy")),
+        ("backup.schedule=@daily", "backup.schedule=@weekly", None),
+        ("", "backup.keep=last=1", None),
+    ] {
+        let mut rig = Rig::with_disk();
+        rig.deploy(&files(earlier, "web:1"));
+
+        assert_eq!(rig.deploy(&files(failed, "web:crash")), DeploymentState::RolledBack);
+
+        let warnings = rig.newest().failures[0].warnings.concat();
+        let notice = format!("volume pg stays without its {}", dropped.unwrap_or_default());
+        assert_eq!(warnings.contains(&notice), dropped.is_some(), "{earlier}: {warnings}");
+        rig.submit(&files(earlier, "web:1"), DeployOptions::default());
+        assert_labels(&rig, earlier);
+    }
+}
+
+#[test]
 fn plan_of_an_admin_announces_the_way_out_of_the_pool_which_no_rollback_takes() {
     for label in ["volume.history=1h", "volume.standby=1h"] {
         let files = |text: &str, web: &str| stack([labeled_db("db:1", text), service("web", web)]);
