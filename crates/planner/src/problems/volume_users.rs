@@ -162,7 +162,12 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     if !has_data || status.copies.is_empty() {
         return None;
     }
-    let text = format!("volume {name} is not mounted by any service");
+    let has_schedule = volume.policy().schedule.is_some();
+    let text = if has_schedule {
+        format!("volume {name} gets no scheduled backups, because it is not mounted by any service")
+    } else {
+        format!("volume {name} is not mounted by any service")
+    };
     let keep = if volume.anonymous_path.is_empty() {
         format!(
             "mount it again ({}); `swarm volume inspect {name}` shows where it is",
@@ -177,7 +182,15 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     };
     let action = format!("if you don't need its data, run `swarm volume rm {name}`");
     let remove = Remedy::losing(Loss::VolumeData, action, "deletes its data");
-    let advice = Advice::of([Remedy::harmless(keep), remove]);
+    let mut remedies = vec![Remedy::harmless(keep), remove];
+    if has_schedule {
+        // The command before a backup needs a running task.
+        let command = if volume.policy().before.is_some() { "export -o FILE" } else { "backup" };
+        remedies.push(Remedy::harmless(format!(
+            "to save any writes since its last backup, run `swarm volume {command} {name}`"
+        )));
+    }
+    let advice = Advice::of(remedies);
     let key = format!("{}/unused_volume", key(volume));
     let kind = ProblemKind::UnusedVolume;
     Some(Problem { severity: Severity::Warning, advice, ..of_volume(volume, key, kind, &text, "") })

@@ -250,6 +250,26 @@ fn volume_without_a_service_gets_no_scheduled_backup() {
 }
 
 #[test]
+fn doctor_says_that_the_backups_of_an_unused_volume_have_ended() {
+    let (mut rig, db) = scheduled();
+    let unused = |rig: &Rig, volume: &str| {
+        let key = format!("volume/{volume}/unused_volume");
+        rig.world.problems().into_iter().find(|it| it.key == key).expect("nothing mounts it")
+    };
+
+    rig.world.change(Change::RemoveService(db));
+    rig.run();
+
+    assert_has(&unused(&rig, "pg").text, "gets no scheduled backups");
+    assert_has(&unused(&rig, "pg").advice, "`swarm volume backup pg`");
+    assert_eq!(unused(&rig, "wal").text, "volume wal is not mounted by any service");
+    rig.start(Backup, "pg", None, |_| {}).expect("the advice works");
+    rig.finish();
+    rig.label("pg", BACKUP_BEFORE_LABEL, "dump").expect("it is valid");
+    assert_has(&unused(&rig, "pg").advice, "`swarm volume export -o FILE pg`");
+}
+
+#[test]
 fn backup_without_a_repository_is_refused_or_fails() {
     let mut rig = Rig::new(1);
     rig.database();
