@@ -85,7 +85,9 @@ def restore(stack, snapshot):
 
 
 def back_up_and_restore(stack):
-    stack.cluster.swarm("stack", "backup", stack.project)
+    # The backup leaves out the anonymous volume that a rename has left behind.
+    is_incomplete = stack.has_anonymous_volume() and stack.service == "store"
+    stack.cluster.swarm("stack", "backup", stack.project, codes=(3,) if is_incomplete else (0,))
     backups = [it for it in stack.snapshots() if it["Kind"] == "backup"]
     require(len(backups) == 1, f"expected one backup, found {backups}")
     restore(stack, backups[0])

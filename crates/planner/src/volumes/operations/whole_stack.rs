@@ -21,7 +21,8 @@ use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::writers::{WHY_UNTRACKED, untracked_in};
 
-/// Starts a user's backup of `request.stack`.
+/// Starts a user's backup of `request.stack`. Each warning names data that the backup leaves out, so a client
+/// takes any warning to mean an incomplete backup.
 pub(super) fn start(
     view: &Snapshot,
     request: &OperationRequest,
@@ -39,7 +40,7 @@ pub(super) fn start(
         }
         return Err(OperationRefusal::AllOmitted { omissions: warnings });
     }
-    let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
+    let mut decision = VolumeDecision::default();
     let mut changed = end_other_operations(view, &volumes, request, now)?;
     for (volume, operation) in point.operations(view, request, now) {
         let updated = changed.entry(volume.id).or_insert_with(|| volume.clone());
@@ -49,7 +50,8 @@ pub(super) fn start(
         decision.set(updated, updated.activity.clone());
     }
     budget::admit(view, request, &volumes, &mut decision, now)?;
-    Ok(decision)
+    // This drops the budget's warning, which only confirms `--force`.
+    Ok(VolumeDecision { warnings, ..decision })
 }
 
 /// The volumes that a user's request saves, and a warning for all data that it leaves out.
@@ -70,6 +72,11 @@ fn choose_volumes<'v>(
             Some(why) => omitted.push((volume, why)),
             None => point.add(&check(view, volume, request, now)?),
         }
+    }
+    // A volume without data is no gap in a backup. It only explains why there is nothing to save.
+    if !point.volumes().is_empty() {
+        omitted
+            .retain(|(volume, _)| volume.scope == VolumeScope::PerNode || volume.copy.has_data());
     }
     let mut warnings = Vec::new();
     // A later group may have brought an omitted volume along.

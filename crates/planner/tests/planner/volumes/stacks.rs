@@ -156,6 +156,29 @@ fn backup_names_a_host_folder_that_it_leaves_out() {
 }
 
 #[test]
+fn backup_has_no_warning_for_a_mount_without_data_to_lose() {
+    for (kind, source, read_only) in [
+        (MountKind::Bind, "/srv/nginx.conf", true),
+        (MountKind::Bind, "/srv/app.sock", false),
+        (MountKind::Volume, "unwritten", false),
+    ] {
+        let mut rig = shop(BACKUP_KEEP_LABEL, "last=1");
+        rig.service("web", 1, &["unwritten"], |spec| {
+            in_shop(spec);
+            constrain(spec, 2);
+            let mount = &mut container(spec).mounts[0];
+            mount.kind = kind;
+            mount.source = source.to_owned();
+            mount.read_only = read_only;
+        });
+        // No agent starts the task, so its volume gets no data.
+        rig.world.settle();
+
+        assert_eq!(save(&mut rig, Backup), Ok(Vec::new()), "{source}");
+    }
+}
+
+#[test]
 fn request_names_what_it_leaves_out_and_is_refused_without_a_node() {
     let mut rig = shop(BACKUP_KEEP_LABEL, "last=1");
     rig.service("web", 1, &["tmp:per-node"], |spec| {

@@ -12,13 +12,16 @@ use super::rehearsal::{self, Subject};
 use crate::cmd::folder;
 use crate::cmd::volume::operation::Wait;
 use crate::cmd::waiting::Timeout;
-use crate::output::Printer;
+use crate::output::{Exit, Printer};
+
+/// Exit code of a backup that leaves out data. restic uses the same for an incomplete snapshot.
+const INCOMPLETE: u8 = 3;
 
 #[derive(clap::Args, Debug)]
 #[command(mut_arg("timeout", |arg| arg.requires("verify").conflicts_with_all(["force", "detach"])))]
 #[command(
     after_help = "The tasks that mount the volumes are frozen together, on all nodes. Each thaws when its own volumes are copied.
-Host folders are not saved. A warning names them, and each volume that is left out.
+Host folders are not saved. If any data is left out, a warning names it, and the exit code is 3.
 
 Examples:
   swarm stack backup shop
@@ -53,7 +56,18 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
         return rehearsal::follow(subject, args.timeout, client, out).await;
     }
     let wanted = VolumeOperation::of_stack(OperationKind::Backup, &stack);
-    args.wait.run(client, &VolumeOperation { force: args.force, ..wanted }, out).await
+    let wanted = VolumeOperation { force: args.force, ..wanted };
+    // The start has the same warnings, but loses them if its request is repeated.
+    let omissions = client.plan_volume_operation(&wanted).await?.warnings;
+    args.wait.run(client, &wanted, out).await?;
+    if omissions.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "the backup of stack {stack} leaves out data: copy that into a named volume of the stack, or \
+         save it with another tool"
+    );
+    Err(Exit { code: INCOMPLETE, why }.into())
 }
 
 #[cfg(test)]

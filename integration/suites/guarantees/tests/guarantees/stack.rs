@@ -20,8 +20,14 @@ use crate::{alerts, isolation, members, pulls, rehearsals, releases, space, with
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both. It also
 /// shows Docker's quick update of a new service as part of its creation.
-const SIGNS_OF_WORK: [&str; 5] =
-    [" is now ", " tasks run\n", "\nRevision ", "service update paused", "service rolled back"];
+const SIGNS_OF_WORK: [&str; 6] = [
+    " is now ",
+    " is saved as ",
+    " tasks run\n",
+    "\nRevision ",
+    "service update paused",
+    "service rolled back",
+];
 
 /// Time for a conversion and a first round.
 const FIRST_STANDBY: Duration = Duration::from_secs(60);

@@ -113,8 +113,10 @@ fn stack_backup_shows_one_instant_of_plain_volumes_on_two_nodes() {
     rig.run("stack deploy -c compose.yaml relay");
     let before = rig.counts("", 1);
 
-    rig.run("stack backup relay");
+    let saved = rig.swarm("stack backup relay");
 
+    // The tasks also write to a host folder.
+    assert!(saved.code == Some(3) && saved.stderr.contains("relay is not saved"), "{saved}");
     for (_, volume) in VOLUMES {
         rig.run(&format!("volume restore --as {volume}1 {volume}"));
     }

@@ -66,7 +66,9 @@ impl Rig {
         rig.folder.write("compose.yaml", FORGE);
         rig.run("stack deploy -c compose.yaml forge");
         rig.write_notes("saved");
-        rig.run("stack backup forge");
+        // The backup leaves out the host folder.
+        let saved = rig.swarm("stack backup forge");
+        assert_eq!(saved.code, Some(3), "{saved}");
         let rows = rig.swarm("stack snapshots --format json forge").objects();
         let backups = Vec::from_iter(rows.iter().filter(|it| it["Kind"] == "backup"));
         assert_eq!(backups.len(), 1, "{rows:?}");
