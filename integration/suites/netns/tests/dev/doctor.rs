@@ -12,7 +12,7 @@ fn nft(netns: &Netns, line: &str) {
 }
 
 fn is_remedy(line: &str) -> bool {
-    line.starts_with("         fix: ") || line.starts_with("          or: ")
+    ["fix: ", "or: "].iter().any(|label| line.trim_start().starts_with(label))
 }
 
 /// Lets `swarm doctor` look until it finds exactly these faults.
@@ -60,8 +60,8 @@ fn each_fault_of_the_network_is_found_and_nothing_else() {
     finds(&cluster, &[]);
 }
 
-/// Waits until `swarm doctor` on the manager `at` advises the removal of `count` nodes and nothing
-/// else. Then runs each of these commands.
+/// Waits until `swarm doctor` on the manager `at` advises the removal of `count` nodes, and has no
+/// other problem. Then runs each of these commands.
 fn follow_removal_advice(cluster: &Cluster, at: &str, count: usize) {
     let commands = until("it advises removals only", || {
         let found = cluster.swarm(at, &["doctor"]);
@@ -69,7 +69,8 @@ fn follow_removal_advice(cluster: &Cluster, at: &str, count: usize) {
         let commands: Vec<String> =
             quoted.filter(|it| it.contains("swarm node rm")).map(str::to_owned).collect();
         let at_risk = found.stdout.matches("if one more manager fails").count();
-        let is_all = commands.len() == count && found.stdout.lines().count() == 2 * count + at_risk;
+        let problems = found.stdout.lines().filter(|line| !is_remedy(line)).count();
+        let is_all = commands.len() == count && problems == count + at_risk;
         if is_all { Ok(commands) } else { Err(found.to_string()) }
     });
     for command in commands.iter().flat_map(|line| line.split(" && ")) {
