@@ -168,7 +168,8 @@ fn acknowledged_unlock_key_survives_the_kill_of_all_managers() {
     let cluster = Cluster::of(3, 0);
     let confirmed = |words: &[&str]| {
         let ran = cluster.swarm("m1", words);
-        assert!(ran.stderr.is_empty(), "{ran}");
+        // A slow `update` shows its progress, but no command may warn.
+        assert!(ran.stderr.lines().all(|line| line.starts_with("applying the settings")), "{ran}");
         ran.ok().to_owned()
     };
     let rotate = ["unlock-key", "--rotate", "-q"];
