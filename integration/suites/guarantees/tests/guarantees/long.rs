@@ -1,22 +1,17 @@
 //! The long tier: random scripts, the slow recorded ones, and databases under cuts.
 
 mod cuts;
+pub(crate) mod recorded;
 
 use std::time::{Duration, Instant};
 
 use crate::judge::{self, Finding};
+use crate::operator;
 use crate::script::Script;
 use crate::shrink::shrink;
-use crate::{operator, replay, scripts};
 
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
-}
-
-#[test]
-#[ignore = "needs root"]
-fn long_scripts_keep_the_guarantees() {
-    replay(scripts("scripts/long"));
 }
 
 #[test]

@@ -98,3 +98,10 @@ fn each_script_parses() {
         assert!(!Script::parse(&fs::read_to_string(path).unwrap()).steps.is_empty());
     }
 }
+
+#[test]
+fn each_long_script_has_a_test() {
+    let replayed = long::recorded::TESTS.iter().copied().map(long::recorded::path);
+
+    assert_eq!(BTreeSet::from_iter(replayed), scripts("scripts/long"));
+}
