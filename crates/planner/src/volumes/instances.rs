@@ -80,10 +80,9 @@ impl Clash<'_> {
                 let owner = if spec.annotations.stack().is_empty() { "service" } else { "stack" };
                 format!("both run {program}, so give this {owner} {}", self.other_place())
             }
-            Rival::Twin(_) => format!(
-                "both run the same image and command, so give one of them {}",
-                self.other_place()
-            ),
+            Rival::Twin(_) => {
+                format!("both run the same server, so give one of them {}", self.other_place())
+            }
         };
         format!("{separate}; {}", self.data.how_to_share(view, self.service.id, spec))
     }

@@ -13,6 +13,20 @@ use swarm_types::spec::container::ContainerSpec;
 
 use crate::facts::known_image::known_image;
 
+/// The programs with which a compose file's `command` starts a well-known database, usually to add options.
+const DATABASE_SERVERS: [&str; 10] = [
+    "etcd",
+    "influxd",
+    "mariadbd",
+    "mongod",
+    "mysqld",
+    "nats-server",
+    "postgres",
+    "rabbitmq-server",
+    "redis-server",
+    "valkey-server",
+];
+
 /// What a service runs, as a key for an index. Services of two stacks run the same program if they have one
 /// of these in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -73,22 +87,26 @@ impl Likeness {
     }
 }
 
-/// Whether two services run the same program with the same entrypoint and command, as a copy by `extends`
-/// does. `image` is that of either one.
+/// Whether two services run the same server, as a copy by `extends` does. `image` is that of either one.
 pub(super) fn is_same_server(
     view: &Snapshot,
     one: &Service,
     other: &Service,
     image: &ImageMetadata,
 ) -> bool {
-    if command_line(one) != command_line(other) {
-        return false;
-    }
+    let is_same_command = command_line(one) == command_line(other);
     if !image.is_database() {
         // A tag or a variable often chooses an application's role, as in Mautic, Weblate and LibreNMS.
-        return one.spec.image() == other.spec.image() && environment(one) == environment(other);
+        return is_same_command
+            && one.spec.image() == other.spec.image()
+            && environment(one) == environment(other);
     }
-    // A database stays a server, whatever version or `POSTGRES_DB` its copy has.
+    // A database's image also has tools, such as `pg_basebackup`, which may run beside the server.
+    let are_servers = starts_database(one) && starts_database(other);
+    if !is_same_command && !are_servers {
+        return false;
+    }
+    // A database stays a server, whatever version, options or `POSTGRES_DB` its copy has.
     let metadata = |it: &Service| known_image(view, it.id, &it.spec.task).cloned();
     match Likeness::of(one, other) {
         Some(Likeness::Image | Likeness::ImageName) => true,
@@ -96,6 +114,15 @@ pub(super) fn is_same_server(
         Some(Likeness::Build) => metadata(one) == metadata(other),
         None => false,
     }
+}
+
+/// Whether a service with a database's image starts the server: it keeps the image's command, only passes
+/// options, or names the server's program. A script may do anything, so it doesn't count.
+fn starts_database(service: &Service) -> bool {
+    let line = command_line(service).unwrap_or_default();
+    let Some(first) = line.first() else { return true };
+    let program = first.rsplit('/').next().unwrap_or_default();
+    first.starts_with('-') || DATABASE_SERVERS.contains(&program)
 }
 
 /// Whether a mount target holds settings or logs. Some images declare those as a `VOLUME` too, and the members

@@ -527,6 +527,31 @@ fn variable_or_tag_gives_an_application_another_role_but_not_a_database() {
 }
 
 #[test]
+fn other_options_give_a_database_no_other_role() {
+    for (port, original, copy, expected) in [
+        (5432, "", "postgres -c fsync=off", "refused"),
+        (5432, "postgres -c work_mem=1GB", "", "refused"),
+        (3306, "--port=3306", "--datadir=/data --port=3307", "refused"),
+        (6379, "redis-server", "/usr/bin/redis-server --save 60 1", "refused"),
+        (5432, "", "pg_basebackup -D /backup", "silent"),
+        (5432, "postgres", "sh /backup.sh", "silent"),
+        (8000, "", "--worker", "silent"),
+    ] {
+        let words = |line: &str| Vec::from_iter(line.split_whitespace().map(str::to_owned));
+        for mount in ["pg", "/srv/pg"] {
+            let (mut rig, nodes) = cluster();
+            let mut files = project("s", &rig.push("db:1", &["/data"], &[port]), mount);
+            container(&mut files.services[0].spec).args = words(original);
+            let files = with_copy(files, |it| container(it).args = words(copy));
+
+            let plan = rig.plan(&files, on(nodes[0]));
+
+            assert_eq!(verdict(&plan), expected, "`{original}` and `{copy}` on {mount}");
+        }
+    }
+}
+
+#[test]
 fn members_of_a_cluster_may_share_settings_and_logs_at_a_volume() {
     for (target, expected) in [
         ("/var/lib/kafka/data", "refused"),

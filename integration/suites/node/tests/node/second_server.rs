@@ -129,7 +129,7 @@ fn copy_by_extends_is_refused_by_the_plan() {
     let ran =
         up(&node, &format!("{db}, db-test: {{extends: db, environment: {{POSTGRES_DB: test}}}}"));
 
-    assert!(ran.refusal().contains("both run the same image and command"), "{ran}");
+    assert!(ran.refusal().contains("both run the same server"), "{ran}");
     assert_eq!(node.swarm(&["service", "ls", "-q"]).ok(), "");
 }
 
