@@ -99,8 +99,8 @@ pub(super) fn draft_resolved<'v>(
                 Some(job) => leave(&mut release, job, earlier.spec.as_ref()),
                 None => earlier.spec.is_some().then(|| stays_removed(&name)),
             };
-            // A restore has its own warning for a job that the next deploy runs again.
-            let restore_warns = restores_data && earlier.spec.is_some();
+            // A restore has its own warning for an existing job that the next deploy runs again.
+            let restore_warns = restores_data && present.is_some() && earlier.spec.is_some();
             if !restore_warns {
                 release.objects.warnings.extend(warning);
             }

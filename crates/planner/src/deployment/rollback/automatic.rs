@@ -8,7 +8,10 @@ use swarm_types::object::deployment::{
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Deployment, IdSource, Service};
 
-use super::{EarlierSpec, is_scaled_by_hand, pause, restored, stack_failed, stays_behind, write};
+use super::{
+    EarlierSpec, is_scaled_by_hand, pause, restored, stack_failed, stays_behind, stays_removed,
+    write,
+};
 use crate::deployment::objects::ObjectChanges;
 use crate::deployment::refusal::DeployConflict;
 use crate::deployment::release::Release;
@@ -108,6 +111,10 @@ impl Rollback<'_> {
         // The failed release has created the job.
         if present.is_some() && entry.before.is_none() {
             self.notices.push(stays_behind(&entry.name));
+        }
+        // The failed release has pruned the job.
+        if present.is_none() && entry.before.is_some() {
+            self.notices.push(stays_removed(&entry.name));
         }
         // `Healthy` doesn't prove completion: a one-shot that nothing waits for is also healthy while it runs.
         let runs =

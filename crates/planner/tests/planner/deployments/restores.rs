@@ -133,6 +133,22 @@ fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
 }
 
 #[test]
+fn restore_warns_that_a_removed_migration_stays_removed() {
+    let (mut rig, saved) = deployed(&first(MIGRATION_MODES[1]));
+    let mut next = first(MIGRATION_MODES[1]);
+    next.services.remove(1);
+    next.services[0].spec.depends_on.clear();
+    rig.submit(&next, DeployOptions { prune: true, ..DeployOptions::default() });
+    work(&mut rig, 10);
+    assert_eq!(rig.finish(), Completed);
+
+    let plan = start(&mut rig, &saved, false).expect("it is admitted");
+
+    let warnings = plan.start.warnings.concat();
+    assert!(warnings.contains("job migrate stays removed"), "{warnings}");
+}
+
+#[test]
 fn restore_and_rollback_warn_of_a_secret_that_returns() {
     let warns = |warnings: &[String]| warnings.concat().contains("secret key is used again");
     for (data, returns) in [(Some("new"), true), (None, true), (Some("stolen"), false)] {

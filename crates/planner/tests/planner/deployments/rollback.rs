@@ -178,3 +178,18 @@ fn rollback_warns_that_a_removed_migration_stays_removed() {
         assert!(warnings.iter().any(|it| it.contains("stays removed")), "{mode:?}: {warnings:?}");
     }
 }
+
+#[test]
+fn automatic_rollback_warns_that_a_removed_migration_stays_removed() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        assert_eq!(rig.deploy(&with_migration(mode, "ends:1", "app:1")), Completed);
+        let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+
+        rig.submit(&stack([service("app", "app:crash")]), prune);
+
+        assert_eq!(rig.finish(), RolledBack);
+        let warnings = rig.newest().failures[0].warnings.concat();
+        assert!(warnings.contains("job migrate stays removed"), "{mode:?}: {warnings}");
+    }
+}
