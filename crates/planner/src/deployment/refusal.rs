@@ -206,6 +206,12 @@ pub enum NoTarget {
     /// No revision before the last has completed.
     #[error("no earlier deploy completed; `swarm stack rm` removes it")]
     FirstDeploy,
+    /// The rollback would remove the stack's last service, and with it all revisions.
+    #[error(
+        "no service would remain, because a rollback starts no job, and the stack would lose its \
+         revisions; deploy its earlier files"
+    )]
+    OnlyJobs,
     /// The requested revision has not completed.
     #[error(
         "revision {revision} has not completed (its state is {}); choose a completed one from \

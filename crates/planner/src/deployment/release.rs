@@ -18,6 +18,7 @@ use swarm_types::{
 };
 
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
+use super::refusal::NoTarget;
 use super::run_state::is_stack_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, data_effects, declared_volumes, retention};
 use crate::facts::one_shot::{is_cancelled, is_undone};
@@ -237,6 +238,9 @@ impl<'v> Release<'v> {
             self.stay_stopped();
         }
         let review = self.review(policy)?;
+        if is_rollback {
+            self.check_keeps_stack(&review.after)?;
+        }
         let (mut plan, after) = self.plan(review);
         declared_volumes::add_to(&mut plan, view, &after);
         self.await_sidecars(&after);
@@ -261,6 +265,16 @@ impl<'v> Release<'v> {
         self.await_started(&after);
         self.add_deployment(&mut plan, header, &after)?;
         Ok(plan)
+    }
+
+    /// Refuses a rollback that removes the stack's last service, because the revisions would go with it.
+    pub(super) fn check_keeps_stack(&self, after: &Snapshot) -> Result<(), DeployError> {
+        let has_services = |view: &Snapshot| !services_of(view, self.stack).is_empty();
+        if has_services(self.view) && !has_services(after) {
+            let stack = self.stack.to_owned();
+            return Err(DeployError::NoRollbackTarget { stack, reason: NoTarget::OnlyJobs });
+        }
+        Ok(())
     }
 
     /// Reviews all changes as a whole, and refuses the first conflict.

@@ -163,6 +163,7 @@ impl Rollback<'_> {
         let view = self.release.view;
         link_successors(view, &mut self.release.changes);
         let effect = Effect::of(view, &self.release.all_changes())?;
+        self.release.check_keeps_stack(&effect.after)?;
         check_rollback(&effect, self.deployment)?;
         let review = conflicts::review(&effect, &ConflictPolicy::default())?;
         // Only an undeclared writer or an opened route stops the rollback. Other conflicts become warnings.

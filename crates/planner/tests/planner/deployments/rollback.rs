@@ -193,3 +193,23 @@ fn automatic_rollback_warns_that_a_removed_migration_stays_removed() {
         assert!(warnings.contains("job migrate stays removed"), "{mode:?}: {warnings}");
     }
 }
+
+#[test]
+fn no_rollback_removes_the_last_service_of_a_stack() {
+    for (image, state) in [("app:1", Completed), ("app:crash", Failed)] {
+        let mut rig = Rig::new(1);
+        let mut only_job = with_migration(MIGRATION_MODES[1], "ends:1", "app:1");
+        only_job.services.remove(0);
+        assert_eq!(rig.deploy(&only_job), Completed);
+        let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+        rig.submit(&stack([service("app", image)]), prune);
+        assert_eq!(rig.finish(), state);
+
+        let refusal = rig.plan_rollback(Revision(1)).unwrap_err().to_string();
+
+        assert!(refusal.contains("no service would remain"), "{refusal}");
+        assert_eq!(rig.world.view().deployments_of("s").count(), 2);
+        rig.submit(&only_job, prune);
+        assert_eq!(rig.finish(), Completed);
+    }
+}
