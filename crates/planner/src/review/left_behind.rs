@@ -10,7 +10,7 @@ use swarm_types::image::familiar;
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind};
 use swarm_types::object::folder::HostFolder;
-use swarm_types::object::volume_image::is_same_image;
+use swarm_types::object::volume_image::{ImageOrder, is_same_image};
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Service, ServiceId};
@@ -344,8 +344,8 @@ fn last_mount<'v>(
     }
 }
 
-/// The data that a removed service of this name had, and that no service uses after the request. Empty if the
-/// new service finds data in all of its mounts: then an earlier deploy has left the rest behind, not this one.
+/// The data that a removed service of this name had, and that no service uses after the request. If the new
+/// service finds data in all of its mounts, only newer volumes count: an earlier deploy has left the rest behind.
 fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
     let view = effect.before;
     let name = &service.spec.annotations.name;
@@ -367,10 +367,25 @@ fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
             left.push(Data::Path(folder.path.clone().into()));
         }
     }
-    if left.is_empty() || finds_its_data(view, service, &former_folders) {
-        return Vec::new();
+    if !left.is_empty() && finds_its_data(view, service, &former_folders) {
+        left.retain(|data| is_newer_volume(view, service, data));
     }
     left
+}
+
+/// Whether the service has used this volume later than all those that it mounts now, as when the files from
+/// before a database upgrade are deployed again.
+fn is_newer_volume(view: &Snapshot, service: &Service, data: &Data) -> bool {
+    let Data::Volume(left) = data else { return false };
+    let last_use = |volume: &str| -> Option<ImageOrder> {
+        let records = &view.volume_by_name(volume)?.images;
+        let own = records.iter().find(|record| record.service == service.spec.annotations.name)?;
+        Some(own.order)
+    };
+    let mounted = planned_volumes(view, service.id, &service.spec);
+    // Shared and `per-node` volumes have no records to compare.
+    let Some(newest) = mounted.iter().filter_map(|name| last_use(name)).max() else { return false };
+    last_use(left).is_some_and(|order| order > newest)
 }
 
 /// Whether a service of the stack mounts that very folder, or writes above or below it.

@@ -169,6 +169,25 @@ fn service_that_is_created_again_leaves_its_former_volume_behind() {
     rig.deploy(&db("new"));
     down(&mut rig);
     assert_eq!(planned_data(&mut rig, &db("new"), LeftBehind), [""; 0]);
+    assert_eq!(planned_data(&mut rig, &db("pg"), LeftBehind), ["volume new"]);
+
+    rig.deploy(&db("pg"));
+    down(&mut rig);
+    assert_eq!(planned_data(&mut rig, &db("pg"), LeftBehind), [""; 0]);
+}
+
+#[test]
+fn files_from_before_an_upgrade_leave_the_newer_volume_behind() {
+    let [old, new] = [("db:15", "pg15"), ("db:17", "pg17")]
+        .map(|(image, source)| stack([writer("db", image, source)]));
+    let mut rig = Rig::with_disk();
+    rig.deploy(&old);
+    rig.deploy(&new);
+    rig.world.change(Change::RemoveService(rig.service("db").id));
+    rig.pass(10);
+
+    assert_eq!(planned_data(&mut rig, &old, LeftBehind), ["volume pg17"]);
+    assert_eq!(planned_data(&mut rig, &new, LeftBehind), [""; 0]);
 }
 
 #[test]
