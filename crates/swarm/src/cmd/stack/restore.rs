@@ -54,7 +54,7 @@ pub(super) struct RestoreFlags {
     dry_run: bool,
     /// Do not ask; needed without a terminal
     #[arg(long, short)]
-    yes: bool,
+    pub(super) yes: bool,
     /// Leave volumes as they are if their snapshot from that time is missing
     #[arg(long)]
     partial: bool,

@@ -1,12 +1,15 @@
 //! `swarm stack rollback [--revision N] [--data] [--detach] [STACK]`
 //!
-//! Returns a stack to an earlier deployment, and prints a line for each object that changes. With
-//! `--data`, it is a [restore](super::restore) to the restore point of a release.
+//! Returns a stack to an earlier deployment, and prints a line for each object that changes. On a terminal,
+//! it asks first if there are warnings. With `--data`, it is a [restore](super::restore) to the restore point
+//! of a release.
+
+use std::io::{self, IsTerminal};
 
 use swarm_client::Consistency::Linearizable;
 use swarm_client::deployment_report::revision_name;
 use swarm_client::timeline::Target;
-use swarm_client::{Client, WriteMode};
+use swarm_client::{Client, DeployOutcome, WriteMode};
 use swarm_types::object::deployment::DeployAction;
 
 use super::deploy::{Deadline, print_changes};
@@ -18,6 +21,7 @@ use crate::cmd::service::wait::Wait;
 use crate::cmd::volume::conversion::{self, Cause, Subject};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
+use crate::prompt;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -57,8 +61,16 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         plan.request.progress_deadline = deadline;
         return args.restore.carry_out(&plan, args.wait, client, out).await;
     }
+    let mut mode = WriteMode::Write;
+    let mut confirmed = Vec::new();
+    if !args.restore.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        let plan = client.rollback_stack(stack, args.revision, deadline, WriteMode::DryRun).await?;
+        mode = WriteMode::IfVersion(plan.stack_version);
+        confirmed = confirm_warnings(stack, plan, out)?;
+    }
     let before = client.cluster_volumes(Linearizable).await?.value;
-    let outcome = client.rollback_stack(stack, args.revision, deadline, WriteMode::Write).await?;
+    let mut outcome = client.rollback_stack(stack, args.revision, deadline, mode).await?;
+    outcome.warnings.retain(|warning| !confirmed.contains(warning));
     // If this call fails, the output only lacks the name of the target.
     let deployments = client.deployments(stack, Linearizable).await.map(|it| it.value);
     let target = revision_name(outcome.target_revision, &deployments.unwrap_or_default());
@@ -86,9 +98,28 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     conversion::follow(&cause, args.wait.timeout, client, out).await
 }
 
+/// Prints the warnings of a dry run, such as that an older image starts on newer files, and asks whether to
+/// continue. Returns those that it has printed, and fails if the user declines.
+fn confirm_warnings(
+    stack: &str,
+    plan: DeployOutcome,
+    out: &mut Printer,
+) -> anyhow::Result<Vec<String>> {
+    let is_change = plan.objects.iter().any(|object| object.action != DeployAction::Keep);
+    // A blocked rollback is refused anyway, and its error says why.
+    if plan.warnings.is_empty() || !is_change || plan.blocked_by.is_some() {
+        return Ok(Vec::new());
+    }
+    out.warn_once(&plan.warnings);
+    let is_agreed = prompt::agreed(format_args!("Roll back stack {stack}? [y/N] "), out)?;
+    anyhow::ensure!(is_agreed, "nothing was rolled back: the warnings were not confirmed");
+    Ok(plan.warnings)
+}
+
 fn only_with_data(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
-        "dry_run" | "yes" | "partial" | "node" | "force" => {
+        "yes" => arg.help("Do not ask; with --data, needed without a terminal"),
+        "dry_run" | "partial" | "node" | "force" => {
             arg.requires("data").help_heading("With --data")
         }
         _ => arg,
