@@ -64,8 +64,8 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
         return Ok(());
     }
     let why = format!(
-        "the backup of stack {stack} leaves out data: copy that into a named volume of the stack, or \
-         save it with another tool"
+        "the backup of stack {stack} leaves out the data that the warnings name: if you need it, save \
+         it another way"
     );
     Err(Exit { code: INCOMPLETE, why }.into())
 }

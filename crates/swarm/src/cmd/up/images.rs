@@ -81,7 +81,7 @@ pub(super) async fn refuse_pulls(
         anyhow::ensure!(
             found.is_some_and(|found| !is_from_registry(&found)),
             "service {} has `pull_policy: never`, but nodes would have to pull image {image}: load \
-             it with `swarm image load`, or remove that key",
+             it with `swarm image load`, or add --pull missing",
             service.spec.annotations.name
         );
     }
