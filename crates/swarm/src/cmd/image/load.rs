@@ -12,6 +12,7 @@ use anyhow::Context;
 use swarm_client::{Client, Image};
 use swarm_types::text::decimal_size;
 use tokio::fs::File;
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 use crate::output::Printer;
 use crate::view::short_name;
@@ -30,7 +31,7 @@ pub(crate) async fn run(args: Load, client: &Client, out: &mut Printer) -> anyho
     let name = args.name.as_deref();
     let images = match &args.input {
         Some(path) => file(path, name, client, out).await?,
-        None => client.load_images(tokio::io::stdin(), name).await.context("load images")?,
+        None => stream(tokio::io::stdin(), name, client).await?,
     };
     for image in &images {
         if out.quiet() {
@@ -75,5 +76,48 @@ pub(in crate::cmd) async fn file(
         }
     }
     let archive = File::open(path).await.with_context(open)?;
+    stream(archive, name, client).await
+}
+
+async fn stream(
+    source: impl AsyncRead + Send + Unpin,
+    name: Option<&str>,
+    client: &Client,
+) -> anyhow::Result<Vec<Image>> {
+    let archive = wait_for_data(source).await.context("read the archive")?;
     client.load_images(archive, name).await.context("load images")
+}
+
+/// Returns the whole source once it has data or has ended.
+///
+/// The node gives up after a minute without data, but `docker save` writes nothing until it has
+/// copied all layers, which can take longer.
+async fn wait_for_data<S: AsyncRead + Unpin>(source: S) -> std::io::Result<BufReader<S>> {
+    let mut source = BufReader::new(source);
+    source.fill_buf().await?;
+    Ok(source)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::wait_for_data;
+
+    #[tokio::test]
+    async fn load_waits_for_a_silent_pipe_and_keeps_its_first_bytes() {
+        let (mut sender, pipe) = tokio::io::duplex(64);
+        let mut waiting = std::pin::pin!(wait_for_data(pipe));
+        assert!(waiting.as_mut().now_or_never().is_none());
+
+        sender.write_all(b"first").await.unwrap();
+        let mut archive = waiting.await.unwrap();
+        sender.write_all(b" last").await.unwrap();
+        drop(sender);
+
+        let mut text = String::new();
+        archive.read_to_string(&mut text).await.unwrap();
+        assert_eq!(text, "first last");
+    }
 }
