@@ -233,6 +233,7 @@ fn failed_copy(view: &Snapshot, rehearsal: &Rehearsal) -> Option<Next> {
         OperationFault::Cancelled | OperationFault::Job(JobFault::ForeignSnapshot { .. })
     );
     if rehearsal.trigger == Trigger::Release || is_unread {
+        let why = why.with_advice();
         return Some(Next::cannot(format!("the data could not be copied: {why}")));
     }
     if may_have_pruned(view, &rehearsal.stack, copy.meta.created_at) {

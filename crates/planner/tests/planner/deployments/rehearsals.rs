@@ -6,7 +6,7 @@ use swarm_planner::{
     Dirty, JobReport, RehearsalRefusal, RehearsalRequest, Scope, check_rehearsal_turn,
     rehearse_release, remove_stack, report_job, start_rehearsal,
 };
-use swarm_types::fault::OperationFault;
+use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::fork::{Fork, ForkRequest};
 use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::rehearsal::{CHECK_LABEL, Outcome, Phase, Rehearsal, Trigger, Verdict};
@@ -411,6 +411,22 @@ fn failure_before_the_release_blames_only_a_backup_and_only_for_its_data() {
         assert_outcome(&rig.verdict(), verdict, cause);
         rig.assert_cleans_up();
     }
+}
+
+#[test]
+fn failed_copy_of_a_bound_file_says_how_to_mount_it() {
+    let mut rig = running(&first());
+    rig.begin_rehearsal(Trigger::Release);
+    let view = rig.world.view();
+    let copy = view.volume_by_name("s-rehearsal_data").unwrap().operation().unwrap();
+    let fault = JobFault::NotFolder { path: "/srv/settings.php".to_owned() };
+    let failed = JobReport::Failed(OperationFault::Job(fault));
+    let clock = rig.world.clock();
+
+    let decision = report_job(&view, copy.node, copy.id, &failed, &mut rig.ids, clock);
+    rig.world.change_all(decision.changes);
+
+    assert_outcome(&rig.verdict(), Verdict::CannotRehearse, "not a folder; mount a file read-only");
 }
 
 #[test]
