@@ -11,8 +11,8 @@ faults! {
         ImageFilesHidden "image_files_hidden" { volume: String, path: String }
             => format!("the image's files in {path} have changed, but volume {volume} still has the old ones"),
             format!(
-                "remove the mount at {path}, or copy the files into the volume from another path when the \
-                 container starts"
+                "if the service needs the new files, copy them into the volume from another path when the \
+                 container starts; remove the mount at {path} only if it holds no uploads or other data"
             );
         /// The image declares a `VOLUME` at which the service mounts nothing.
         EphemeralData "ephemeral_data" { paths: Vec<String> }

@@ -111,7 +111,9 @@ fn only_the_deploy_that_changes_hidden_files_warns() {
         load(&node, "", version, &[("app.js", text)]);
         let output = up(&node);
         assert_eq!(node.inside("s_web", "touch /tmp/x /static/upload; cat /version").ok(), version);
-        output.matches("still has the old ones").count()
+        let count = output.matches("still has the old ones").count();
+        assert_eq!(output.matches("only if it holds no uploads").count(), count, "{output}");
+        count
     };
 
     assert_eq!(warnings("1", "old"), 0);
