@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
 use swarm_types::labels::LabelFields;
+use swarm_types::object::folder::HostFolder;
 pub(crate) use swarm_types::object::folder::is_socket;
 use swarm_types::object::volume::{VolumeMount, has_compose_rules, is_volume_name};
 use swarm_types::spec::Annotations;
@@ -19,6 +20,17 @@ use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
 use swarm_types::{Node, Service, ServiceId, Template};
 
 use crate::facts::known_image::{known_image, may_declare};
+
+/// The remedy for a task that [`has_writable_bind`]. The managers cannot tell a file from a folder.
+pub(crate) const SETTINGS_FILE_ADVICE: &str = "if a writable bind is a settings file of the project, add :ro, \
+                                               so that `swarm up` bundles it with the release";
+
+/// Whether the task can write to a file or folder of the host, other than a socket or a path of the system.
+pub(crate) fn has_writable_bind(task: &TaskSpec) -> bool {
+    let mounts = task.container().into_iter().flat_map(|container| &container.mounts);
+    let binds = mounts.filter(|mount| mount.kind == MountKind::Bind);
+    binds.filter_map(HostFolder::of).any(|folder| folder.is_writable && !is_socket(&folder.path))
+}
 
 /// A tracked volume of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]

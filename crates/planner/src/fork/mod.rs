@@ -15,16 +15,21 @@ pub(crate) mod refusal;
 mod routes;
 
 use swarm_state::Snapshot;
+use swarm_types::rehearsal::fork_name;
 use swarm_types::spec::service::ServiceSpec;
 
 use crate::facts::isolation;
+use crate::facts::mounts::has_writable_bind;
 use crate::fork::refusal::ForkRefusal;
 
 /// Refuses a spec that breaks the isolation of a fork.
 pub(crate) fn check_service(view: &Snapshot, spec: &ServiceSpec) -> Result<(), ForkRefusal> {
-    let refusal = if spec.annotations.fields.fork.is_some() {
-        isolation::breach(view, &spec.annotations, &spec.task)
-            .map(|breach| ForkRefusal::WayOut { breach })
+    let refusal = if let Some(fork) = &spec.annotations.fields.fork {
+        isolation::breach(view, &spec.annotations, &spec.task).map(|breach| ForkRefusal::WayOut {
+            breach,
+            is_rehearsal: spec.annotations.stack() == fork_name(&fork.source),
+            has_writable_bind: has_writable_bind(&spec.task),
+        })
     } else {
         isolation::crossing(view, &spec.annotations, &spec.task)
             .map(|breach| ForkRefusal::WayIn { breach })

@@ -3,6 +3,7 @@
 use swarm_types::fork::SOURCE_LABEL;
 use swarm_types::isolation::Breach;
 
+use crate::facts::mounts::SETTINGS_FILE_ADVICE;
 use crate::facts::size_error::Excess;
 
 /// Why a stack cannot be forked, or a service doesn't fit a fork.
@@ -143,10 +144,14 @@ pub enum ForkRefusal {
         service: String,
     },
     /// A fork's service could reach the outside.
-    #[error("{breach}: remove that setting in an override file, or leave this service out")]
+    #[error("{breach}: {advice}", advice = way_out_advice(*.is_rehearsal, *.has_writable_bind))]
     WayOut {
         /// The setting that crosses the boundary.
         breach: Breach,
+        /// Whether the fork is a rehearsal's, which has no files of its own.
+        is_rehearsal: bool,
+        /// Whether the service has a writable bind, which may be a settings file.
+        has_writable_bind: bool,
     },
     /// A service outside would reach into a fork.
     #[error("{breach}: reach the fork with `swarm exec` or `swarm port-forward`")]
@@ -154,6 +159,19 @@ pub enum ForkRefusal {
         /// The setting that crosses the boundary.
         breach: Breach,
     },
+}
+
+fn way_out_advice(is_rehearsal: bool, has_writable_bind: bool) -> String {
+    let removal = if is_rehearsal {
+        "deploy the stack without that setting (a verification then needs a new backup)"
+    } else {
+        "remove that setting in an override file, or leave this service out"
+    };
+    if has_writable_bind {
+        format!("{removal}; {SETTINGS_FILE_ADVICE}")
+    } else {
+        removal.to_owned()
+    }
 }
 
 fn new_stack_advice(is_fork: bool) -> &'static str {

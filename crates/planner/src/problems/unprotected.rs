@@ -17,7 +17,7 @@ use super::observations::Observations;
 use super::volumes;
 use super::wording::{fault, in_words};
 use crate::VolumeStatus;
-use crate::facts::mounts::{is_socket, users_of};
+use crate::facts::mounts::{SETTINGS_FILE_ADVICE, has_writable_bind, is_socket, users_of};
 use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history;
@@ -151,10 +151,14 @@ fn of_stack(view: &Snapshot, stack: &str, data: &StackData<'_>, now: Timestamp) 
             listed(data.places.iter().map(String::as_str))
         ));
     }
-    let advice = if data.volumes.is_empty() {
-        "save it with another tool, or copy it into a named volume without driver_opts".to_owned()
-    } else {
+    let for_places =
+        "save it with another tool, or copy it into a named volume without driver_opts";
+    let advice = if !data.volumes.is_empty() {
         advice(view, &data.volumes)
+    } else if view.services_in(stack).any(|service| has_writable_bind(&service.spec.task)) {
+        format!("{for_places}; {SETTINGS_FILE_ADVICE}")
+    } else {
+        for_places.to_owned()
     };
     let text = format!("stack {stack} has unprotected data: {}", parts.join("; "));
     let problem = fault(format!("stack/{stack}/not_saved"), ProblemKind::NotSaved, stack, &text);

@@ -187,6 +187,8 @@ fn services_with_one_folder_share_a_node_if_their_constraints_allow() {
         assert_eq!(found, expected.map(|it: usize| Some(nodes[it])), "{hosts:?}");
         let problems = rig.world.problems();
         assert_eq!(problems.iter().filter(|it| it.kind == ProblemKind::NotSaved).count(), 1);
+        let unsaved = problems.iter().find(|it| it.kind == ProblemKind::NotSaved).unwrap();
+        assert!(unsaved.advice.to_string().contains("add :ro"), "{unsaved:?}");
     }
 }
 

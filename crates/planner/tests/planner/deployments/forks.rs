@@ -162,6 +162,7 @@ fn data_that_is_not_copied_is_refused_by_name() {
         ("uploads", "volume uploads is external or has a fixed name"),
         ("{{.Service.ID}}", "the fork has no copy of it"),
         ("/srv/pg", "a fork allows no host access (volumes /srv/pg)"),
+        ("/srv/settings.php", "leave this service out; if a writable bind is a settings"),
         ("/run/mysqld ro", "a fork allows no host access (volumes /run/mysqld)"),
         ("media nfs=nas:/media", "a fork allows no host access (volumes media)"),
     ] {

@@ -546,7 +546,23 @@ fn release_with_host_access_cannot_be_rehearsed() {
     let outcome = rig.rehearse(&release);
 
     assert_outcome(&outcome, Verdict::CannotRehearse, "no host access");
+    assert!(!outcome.cause.contains(":ro"), "{outcome:?}");
     rig.assert_cleans_up();
+}
+
+#[test]
+fn verification_with_a_writable_bind_advises_read_only_and_no_override_file() {
+    let mut files = first();
+    let mut wiki = project("s", "wiki:1", "/srv/settings.php").services.remove(0);
+    wiki.spec.annotations.name = "s_wiki".to_owned();
+    files.services.push(wiki);
+    let mut rig = running(&files);
+
+    rig.begin_rehearsal(Trigger::Backup);
+
+    let outcome = rig.rehearsal().outcome.unwrap();
+    assert_outcome(&outcome, Verdict::CannotRehearse, "deploy the stack without that setting");
+    assert!(outcome.cause.contains(":ro") && !outcome.cause.contains("override"), "{outcome:?}");
 }
 
 #[test]
