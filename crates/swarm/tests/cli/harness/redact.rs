@@ -10,9 +10,10 @@ static AGE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new("(less than a second|[0-9]+ seconds?|about a minute|[0-9] minutes) ago").unwrap()
 });
 /// Times and durations that a command has measured, each with its replacement.
-static MEASURED: LazyLock<[(Regex, &str); 3]> = LazyLock::new(|| {
+static MEASURED: LazyLock<[(Regex, &str); 4]> = LazyLock::new(|| {
     [
         (Regex::new("(revision [0-9]+ after) [0-9.]+s").unwrap(), "$1 [time]"),
+        (Regex::new("(logs --since) [0-9-]+T[0-9:]+Z").unwrap(), "$1 [time]"),
         (
             Regex::new(r"((?:completed|passed|verified|started) in|failed after) [0-9]+\.[0-9]s")
                 .unwrap(),

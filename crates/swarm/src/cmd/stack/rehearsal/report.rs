@@ -74,7 +74,10 @@ pub(super) fn next_steps(rehearsal: &Rehearsal) -> Vec<String> {
     let mut steps = Vec::new();
     // Logs explain only a service's failure. After a failed restore or copy, there may be none.
     if rehearsal.outcome.as_ref().is_some_and(|outcome| !outcome.service.is_empty()) {
-        steps.push(format!("Read its logs with `swarm stack logs {fork}`."));
+        // Earlier rehearsals have left their logs under the same name.
+        let second = rehearsal.started_at.0 / 1_000_000_000;
+        let since = jiff::Timestamp::from_second(second).unwrap_or_default();
+        steps.push(format!("Read its logs with `swarm stack logs --since {since} {fork}`."));
     }
     if rehearsal.keeps_fork {
         steps.push(format!(
@@ -239,7 +242,10 @@ mod tests {
         let unmade = Rehearsal { data_at: Timestamp::default(), ..unrestored.clone() };
         let passed = Rehearsal { keeps_fork: true, ..ended(Verdict::Verified, "") };
 
-        assert_eq!(next_steps(&removed), ["Read its logs with `swarm stack logs shop-rehearsal`."]);
+        let since = "1970-01-01T00:00:01Z";
+        let logs = format!("Read its logs with `swarm stack logs --since {since} shop-rehearsal`.");
+        assert_eq!(next_steps(&removed), [logs]);
+        assert_eq!(moment::parse(since), Ok(moment::Moment::At(removed.started_at)));
         assert!(next_steps(&kept)[1].starts_with("The fork stays"));
         assert_eq!(next_steps(&unrestored), &next_steps(&kept)[1..]);
         assert!(next_steps(&unmade).is_empty());
