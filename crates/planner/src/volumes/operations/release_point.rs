@@ -97,9 +97,12 @@ fn at_risk<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item =
 pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let changed_in = service.current_revision()?.index;
     let volume = at_risk(view, service).find(|volume| holds_back(view, volume, changed_in))?;
+    // A volume outside the pool gets no restore point. The tasks only wait until `step` has recorded that.
+    let is_pooled = VolumeGroup::of(view, volume).unconverted(view).is_empty();
+    let operation = if is_pooled { OperationKind::Snapshot.as_str() } else { "leader's check" };
     let fault = TaskFault::AwaitsVolumeOperation {
         volume: volume.name().to_owned(),
-        operation: OperationKind::Snapshot.as_str().to_owned(),
+        operation: operation.to_owned(),
     };
     Some(UnmetDependency { service: NO_SERVICE.to_owned(), fault, is_of_release: false })
 }

@@ -154,6 +154,20 @@ fn release_that_adds_the_label_does_not_repeat_the_warning_of_its_plan() {
 }
 
 #[test]
+fn task_does_not_claim_to_wait_for_a_restore_point_before_the_conversion() {
+    let mut rig = deployed(&with_database(stack([service("web", "web:1")]), None));
+    let services = [service("web", "web:1"), service("api", "api:1")];
+    rig.submit(&with_database(stack(services), Some("24h")), DeployOptions::default());
+
+    rig.world.step();
+
+    let view = rig.world.view();
+    let api = rig.service("api").id;
+    let reasons = Vec::from_iter(view.tasks_of_service(&api).map(|task| task.status.error()));
+    assert_eq!(reasons, ["waits for the leader's check of volume pg"; 2]);
+}
+
+#[test]
 fn advice_after_two_failed_releases_goes_before_the_first() {
     let mode = MIGRATION_MODES[0];
     let failing = |image| with_database(with_migration(mode, image, "app:2"), Some("24h"));
