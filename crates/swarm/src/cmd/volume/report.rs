@@ -42,7 +42,7 @@ pub(super) fn progress(operation: &Operation) -> String {
         OperationPhase::Copying => copied(operation.progress),
         OperationPhase::Preparing => "preparing the nodes".to_owned(),
         OperationPhase::Freezing => "taking the snapshots".to_owned(),
-        OperationPhase::Stopping => "stopping the tasks".to_owned(),
+        OperationPhase::Stopping => "stopping any running tasks".to_owned(),
         OperationPhase::Finishing => "copying the last changes".to_owned(),
     }
 }
