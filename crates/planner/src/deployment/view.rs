@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::Deployment;
 use swarm_types::fault::{Fault, ProtectionFault};
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentView, RolloutState, ServiceStatus,
@@ -11,6 +10,7 @@ use swarm_types::object::deployment::{
 };
 use swarm_types::provenance::Commit;
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Deployment, ServiceKind};
 
 use super::health::Health;
 use super::restore::offers_data_rollback;
@@ -135,7 +135,10 @@ fn service_view(
         state: status.state,
         is_irreversible: status.is_irreversible,
         is_job: entry.is_one_shot(service),
-        is_periodic: entry.spec.as_ref().is_some_and(|spec| spec.is_scheduled() || spec.is_check()),
+        is_periodic: entry
+            .spec
+            .as_ref()
+            .is_some_and(|spec| ServiceKind::declared_by(spec) == ServiceKind::Periodic),
         old_image: image(&entry.before),
         new_image: image(&entry.spec),
         old_commit: commit(entry.before.as_ref()),

@@ -492,7 +492,7 @@ pub struct ServiceView {
     pub is_irreversible: bool,
     /// Whether it is a [`ServiceKind::OneShot`].
     pub is_job: bool,
-    /// Whether it is a [`ServiceKind::Periodic`]: a scheduled job or a check, which no deployment runs.
+    /// Whether its spec declares [`ServiceKind::Periodic`]: a scheduled job or a check, which no deployment runs.
     pub is_periodic: bool,
     /// Its image before the deployment; empty for a new service.
     pub old_image: String,
