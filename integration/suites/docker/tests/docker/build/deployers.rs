@@ -324,6 +324,13 @@ fn builder_and_cache_go_only_with_their_stack() {
     }
     assert_eq!(processes(&rig.node, "buildkitd").len(), 2);
     assert_ne!(rig.find("of-shop"), "");
+    // The node looks for stacks each second. One that it never saw keeps its cache for a while, as a new one does.
+    until("the node has seen both stacks", || {
+        let records = rig.find("record.json");
+        let texts = records.lines().filter_map(|path| std::fs::read_to_string(path).ok());
+        let seen = texts.filter(|text| text.contains(r#""was_deployed":true"#)).count();
+        if seen == 2 { Ok(()) } else { Err(records) }
+    });
 
     let _ = shop.shell("swarm down").ok();
 
