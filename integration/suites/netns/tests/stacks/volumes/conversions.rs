@@ -76,7 +76,7 @@ fn prune_empties_a_pool_only_after_its_volumes_have_left() {
 
 #[test]
 #[ignore = "needs root"]
-fn rollback_waits_until_the_volume_is_back_in_the_pool() {
+fn only_a_deploy_returns_a_volume_to_the_pool_after_a_rollback() {
     let rig = Rig::new();
     let pool = rig.pool("w1");
     let _ = deploy(&rig, HISTORY, "", "").ok();
@@ -84,7 +84,9 @@ fn rollback_waits_until_the_volume_is_back_in_the_pool() {
         let _ = deploy(&rig, "", "", "--yes").ok();
         assert!(!pool.contains("pg"));
 
-        let back = rig.swarm(command);
+        let _ = rig.swarm(command).ok();
+        assert!(!pool.contains("pg"));
+        let back = deploy(&rig, HISTORY, "", "");
 
         assert!(back.stderr.contains("volume pg is now in the pool on w1"), "{back}");
         let _ = back.ok();
