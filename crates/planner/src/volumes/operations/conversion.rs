@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, VolumeActivity};
-use swarm_types::{ClusterTime, Reason, Service, TaskState, Volume};
+use swarm_types::{ClusterTime, Reason, Service, Task, TaskState, Volume};
 
 use super::running::{Running, Step, VolumeDecision};
 use super::{obsolete, retry};
+use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::{newest, services_of};
 use crate::plan::builder::decided_task;
 use crate::plan::disruption::{check_disruption, stop_order};
@@ -42,7 +43,7 @@ pub(super) fn delayed_until(
     }
     // Nobody knows when a release, another operation or a disruption ends, so the conversion polls.
     let stops = Vec::from_iter(tasks.iter().map(|task| stop_order(task, Reason::VolumeOperation)));
-    if is_changing(view, group)
+    if is_changing(view, group, now)
         || group.volumes.iter().any(|volume| volume.operation().is_some())
         || check_disruption(view, &stops, now).is_err()
     {
@@ -77,12 +78,22 @@ pub(super) fn move_log(view: &Snapshot, volume: &Volume, now: ClusterTime) -> St
 }
 
 /// True during a start, a rollout or a migration that involves the group's services.
-fn is_changing(view: &Snapshot, group: &VolumeGroup<'_>) -> bool {
+fn is_changing(view: &Snapshot, group: &VolumeGroup<'_>, now: ClusterTime) -> bool {
     if group.services.iter().any(|(service, _)| is_in_release(view, service)) {
         return true;
     }
     let tasks = tasks_of(view, group.volumes.iter().copied());
-    tasks.iter().any(|task| task.wanted() && task.status.state == TaskState::Starting)
+    let mut starting =
+        tasks.iter().filter(|task| task.wanted() && task.status.state == TaskState::Starting);
+    // A crash loop has no last start to wait for, and the conversion may be its remedy.
+    starting.any(|task| !is_in_crash_loop(view, task, now))
+}
+
+fn is_in_crash_loop(view: &Snapshot, task: &Task, now: ClusterTime) -> bool {
+    let Some(service) = task.service().and_then(|id| view.service(&id)) else { return false };
+    let slots = ServiceSlots::of(view, service);
+    let own = slots.all.iter().find(|slot| slot.tasks.iter().any(|other| other.id == task.id));
+    own.is_some_and(|slot| slots.crash_loop(slot, now).is_some())
 }
 
 /// Whether the service or its stack is rolling out, or runs a migration.
@@ -140,7 +151,7 @@ pub(super) fn withdraw(
             let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
             // Once the tasks have their order to stop, the conversion runs to its end.
             let is_before_stop = tasks.iter().any(|task| task.wanted());
-            is_before_stop && (is_needless || is_changing(view, &group))
+            is_before_stop && (is_needless || is_changing(view, &group, now))
         }
         OperationPhase::Preparing | OperationPhase::Freezing | OperationPhase::Finishing => false,
     };

@@ -136,6 +136,27 @@ fn conversion_gives_way_to_a_rollout_and_ends_with_the_label() {
 }
 
 #[test]
+fn conversion_gives_way_to_a_start_unless_the_task_is_in_a_crash_loop() {
+    for (crashes, expected) in [(1, None), (4, Some(Convert))] {
+        let (mut rig, db) = converting();
+        for _ in 1..crashes {
+            rig.crash(db);
+            rig.wait(5 * SECOND);
+        }
+        rig.world.report(rig.world.wanted(db)[0].id, TaskState::Failed);
+        rig.world.settle();
+        rig.world.pass(5 * SECOND);
+        rig.world.settle();
+        rig.world.report(rig.world.wanted(db)[0].id, TaskState::Starting);
+
+        rig.work();
+        rig.world.settle();
+
+        assert_eq!(rig.kind("pg"), expected, "{crashes} crashes");
+    }
+}
+
+#[test]
 fn conversion_that_keeps_giving_way_waits_ever_longer_and_at_least_as_long_as_it_has_copied() {
     let (mut rig, db) = converting();
     for (copied, seconds) in [(1, 30), (1, 60), (500, 500), (1, 1000)] {
