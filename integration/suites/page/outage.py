@@ -53,6 +53,7 @@ class Outage(PageTest):
 
         outage = page.locator("#outage-blog_db")
         expect(outage).to_contain_text("blog is down: the data of db is on w1")
+        expect(outage).to_contain_text("To fix that, start w1 again, or continue with an older copy:")
         expect(page.locator("[data-name=blog_migrate]")).to_contain_text("completed")
         screenshots.shoot(page, os.environ["SCREENSHOTS"], "overview-outage")
         outage.get_by_role("button", name=button).click()

@@ -188,8 +188,11 @@ fn cure<'a>(scene: &Scene<'a>, outage: &Outage<'a>) -> Html {
             }
             @if actions::offers_reset(listed) { (actions::buttons(scene.visitor, Target::Volume(listed))) }
         } @else {
-            @if let Some(first) = advice.remedies().first() { p { (message(&first.to_string())) } }
-            p { "No task can reach that data. If it does not come back, continue with an older copy:" }
+            p {
+                "No task can reach that data. To fix that, "
+                @if let Some(first) = advice.remedies().first() { (message(&first.to_string())) ", or " }
+                "continue with an older copy:"
+            }
             ul {
                 @if let Some(it) = standby { li { "the standby copy, taken " (time(it.wall_taken_at())) } }
                 @if let Some(it) = backup { li { "the last backup, taken " (time(it.taken_at)) } }
