@@ -1,7 +1,6 @@
 //! This version reads the files that each release has written: see `docs/reference/stability.md`.
 //!
 //! `integration/suites/formats/VERSION/files.tar.gz` has them. `scripts/formats --record` writes it.
-//! Before the first release, formats may still change, so the tests read files that this version writes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -170,14 +169,11 @@ fn write_files(release: &Path) {
     tar(&node, "-czf", &archive, &["state", "home", "backup", "passphrase", "facts.json"]);
 }
 
-/// The folders of all releases. Without any, it writes this version's files into `scratch`.
-fn releases(scratch: &Path) -> Vec<PathBuf> {
+/// The folders of all releases.
+fn releases() -> Vec<PathBuf> {
     let folders = fs::read_dir(FIXTURES).unwrap().map(|it| it.unwrap().path());
     let releases: Vec<_> = folders.filter(|it| it.is_dir()).collect();
-    if releases.is_empty() {
-        write_files(scratch);
-        return vec![scratch.to_owned()];
-    }
+    assert!(!releases.is_empty(), "no release is recorded: run scripts/formats --record");
     releases
 }
 
@@ -206,8 +202,7 @@ fn gives(node: &Node, answers: &Value) {
 #[test]
 #[ignore = "needs root"]
 fn story_state_folder_and_context_of_each_release_are_read() {
-    let scratch = tempfile::tempdir().unwrap();
-    for release in releases(scratch.path()) {
+    for release in releases() {
         let (node, answers) = node_with(&release, &["state", "home"]);
 
         until("a task has its secret, config and volume", || {
@@ -226,8 +221,10 @@ fn story_state_folder_and_context_of_each_release_are_read() {
 #[test]
 #[ignore = "needs root"]
 fn backup_of_each_release_is_restored() {
-    let scratch = tempfile::tempdir().unwrap();
-    for release in releases(scratch.path()) {
+    // This version's own files too, so that `record` still works when the next release needs it.
+    let own = tempfile::tempdir().unwrap();
+    write_files(own.path());
+    for release in releases().into_iter().chain([own.path().to_owned()]) {
         let (node, answers) = node_with(&release, &["backup", "passphrase"]);
 
         let _ = swarm(&node, "restore --key-file DIR/passphrase DIR/backup").ok();
