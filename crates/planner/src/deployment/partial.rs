@@ -59,7 +59,7 @@ pub(super) fn other_rollout(view: &Snapshot, stack: &StackSpec) -> Option<String
 }
 
 /// Refuses a plan that an unnamed service would spoil. The new revision would record a failed release of
-/// that service as complete, or would wait for a migration that nothing runs.
+/// that service as complete, or would wait for a migration or a primary that nothing runs.
 pub(super) fn check_unnamed(
     view: &Snapshot,
     stack: &StackSpec,
@@ -80,6 +80,14 @@ pub(super) fn check_unnamed(
         let Some(job) = view.service_by_name(&dependency.service) else { continue };
         if !is_named(stack, &dependency.service) && needs_another_run(view, job) {
             return refuse(&dependency.service, DeployConflict::UnnamedMigration);
+        }
+    }
+    for spec in stack.services.iter().map(|it| &it.spec) {
+        let Some(primary) = spec.task.primary() else { continue };
+        let is_stopped = view.service_by_name(primary).is_some_and(|it| it.is_stopped());
+        if is_stopped && !is_named(stack, primary) {
+            let sidecar = spec.annotations.name.clone();
+            return refuse(primary, DeployConflict::UnnamedPrimary { sidecar });
         }
     }
     Ok(())

@@ -59,6 +59,15 @@ pub enum DeployConflict {
          service"
     )]
     UnnamedMigration,
+    /// The deploy starts a sidecar, and leaves its primary stopped.
+    #[error(
+        "it is stopped, and its sidecar {sidecar} cannot run without it: add it to the services of \
+         `swarm up`, or name no service"
+    )]
+    UnnamedPrimary {
+        /// The named service.
+        sidecar: String,
+    },
     /// The image that a tag had so far cannot be trusted.
     #[error(
         "{doubt}; to keep that image, write `image: {image}` in the file, or take the \

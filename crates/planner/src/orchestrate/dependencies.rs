@@ -50,11 +50,8 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
         let is_waived = match dependency.condition {
             DependencyCondition::Started | DependencyCondition::Healthy => {
                 // As in Compose, a file can turn a dependency off, such as a database that production has
-                // elsewhere.
-                let has_no_replicas = other.is_some_and(|other| {
-                    other.spec.mode == ServiceMode::Replicated { replicas: 0 }
-                });
-                has_started_before || has_no_replicas
+                // elsewhere. A stopped one doesn't come by itself either.
+                has_started_before || other.is_some_and(|other| other.is_turned_off())
             }
             // If a migration service was removed, a service that has run before does not wait for it.
             DependencyCondition::Completed => {

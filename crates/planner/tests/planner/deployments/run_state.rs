@@ -305,14 +305,46 @@ fn deploy_starts_a_stopped_stack_and_is_a_revision_only_if_something_changes() {
 
 #[test]
 fn deploy_of_one_service_starts_only_that_one_and_says_so() {
-    let mut rig = stopped(&stack([single("web", &["db"]), single("db", &[])]));
-    let options = DeployOptions { is_partial: true, ..DeployOptions::default() };
+    // The service is unchanged, changed or new.
+    for (existed, image) in [(true, "web"), (true, "web:2"), (false, "web")] {
+        for condition in [DependencyCondition::Started, DependencyCondition::Healthy] {
+            let case = format!("existed: {existed}, {image}, {condition:?}");
+            let mut web = single("web", &["db"]);
+            web.spec.depends_on[0].condition = condition;
+            let mut files = stack([single("db", &[])]);
+            files.services.extend(existed.then(|| web.clone()));
+            let mut rig = stopped(&files);
+            container(&mut web.spec).image = image.to_owned();
+            let options = DeployOptions { is_partial: true, ..DeployOptions::default() };
 
-    let plan = rig.submit(&stack([single("web", &["db"])]), options);
-    rig.pass(10);
+            let plan = rig.submit(&stack([web]), options);
+            rig.pass(30);
 
-    assert_eq!(rig.running(), ["web"]);
-    assert_eq!(plan.warnings, ["service db stays stopped; `swarm stack start s` starts it"]);
+            assert_eq!(rig.running(), [image], "{case}");
+            assert_eq!(rig.newest().state, Completed, "{case}");
+            let warning = "service db stays stopped; `swarm stack start s` starts it";
+            assert_eq!(plan.warnings, [warning], "{case}");
+        }
+    }
+}
+
+#[test]
+fn deploy_of_a_sidecar_needs_its_stopped_primary_named() {
+    for existed in [true, false] {
+        let mut proxy = single("proxy", &[]);
+        container(&mut proxy.spec).network_mode = "service:api".to_owned();
+        let mut files = stack([single("api", &[])]);
+        files.services.extend(existed.then(|| proxy.clone()));
+        let mut rig = stopped(&files);
+        let options = DeployOptions { is_partial: true, ..DeployOptions::default() };
+
+        let alone = rig.plan(&stack([proxy.clone()]), options).map(drop).unwrap_err().to_string();
+        rig.submit(&stack([single("api", &[]), proxy]), options);
+        rig.pass(30);
+
+        assert!(alone.contains("service api: it is stopped, and its sidecar proxy"), "{alone}");
+        assert_eq!(rig.running(), ["api", "proxy"]);
+    }
 }
 
 #[test]
