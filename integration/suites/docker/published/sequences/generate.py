@@ -33,6 +33,8 @@ class Generator:
         self.counts = {}
         # The row `following-sidecar`: the services that no edit since the last `up` of all services can restart.
         self.unchanged = set()
+        # Since the last `stop`, no command has started all services. Both programs refuse a sidecar of a stopped primary.
+        self.has_stopped_services = False
 
     def emit(self, verb, subject="", rest=""):
         self.steps.append(f"{verb} {subject} {rest}".strip())
@@ -190,6 +192,8 @@ class Generator:
             options.append("--pull=always")
         name, _ = self.pick()
         is_partial = self.chance(0.35) and not self.must_prune and not self.shares_edited_files(name)
+        if self.has_stopped_services and any(self.services[it].primary() for it in self.project.with_dependencies([name])):
+            is_partial = False
         self.limit_replicas()
         self.limit_sidecars(options)
         self.emit("up", " ".join(options + [name] * is_partial))
@@ -202,6 +206,7 @@ class Generator:
         if not is_partial:
             self.edited = set()
             self.unchanged = set(self.services)
+            self.has_stopped_services = False
 
     def limit_replicas(self):
         """Takes back the replicas that a release would add to a running service that may wait for another."""
@@ -232,6 +237,7 @@ class Generator:
         verb = self.draw.choice({"up": ["stop"], "stop": ["start"], "start": ["stop"], "down": []}[self.state])
         self.emit(verb)
         self.state = verb
+        self.has_stopped_services = verb == "stop"
 
     def down(self):
         self.emit("down")

@@ -74,11 +74,11 @@ class Rules:
         if named and "named-services" in self.rows:
             chosen = self.project.with_dependencies(named, lambda it: it not in self.deployed)
             words = [*options, "--no-deps", *sorted(chosen)]
-            self.start(self.project.with_dependencies(named) - chosen)
+        sidecars = self.unnamed_sidecars(chosen) if named and "unnamed-sidecars" in self.rows else {}
         self.stopped -= chosen
         self.written = set(self.project.services)
         services = {name: self.rewrite(name, copy.deepcopy(it)) for name, it in self.project.services.items()}
-        self.compose.write_services(services)
+        self.compose.write_services(services | sidecars)
         if "forgotten-tags" in self.rows:
             self.pull_forgotten_tags([services[name] for name in chosen])
         for name in chosen:
@@ -88,13 +88,12 @@ class Rules:
         if "--remove-orphans" in options:
             self.deployed = {name: it for name, it in self.deployed.items() if name in services}
             self.replicas = {name: it for name, it in self.replicas.items() if name in services}
-        return words
+        return [*words, *sidecars]
 
-    def start(self, names):
-        if services := self.startable({name: self.deployed[name] for name in names & self.stopped}):
-            self.compose.write_services(services)
-            self.compose.command("start", ["--wait"])
-        self.stopped -= names
+    def unnamed_sidecars(self, chosen):
+        """The running sidecars of these services, as they were deployed. Compose recreates each only with its primary."""
+        known = subset(self.deployed, self.deployed.keys() & self.project.services.keys())
+        return {name: it for name, it in known.items() if it.primary() in chosen and name not in chosen | self.stopped}
 
     def rewrite(self, name, service):
         for row, rule in REWRITES.items():
