@@ -7,6 +7,8 @@ use netns_test::{Cluster, Database, POSTGRES_IMAGE};
 use node_test::{Ran, until};
 
 pub(crate) const MARIADB_IMAGE: &str = "mariadb:10";
+/// The first line of a query's output if the database is undamaged.
+const SOUND: &str = "sound";
 
 pub(crate) type Tokens = BTreeSet<String>;
 
@@ -58,7 +60,9 @@ pub(crate) const ENGINES: [Engine; 3] = [
         query: "mariadb -Ne 'CHECK TABLE accounts, acks' app | grep -v 'status.OK$' ||
             mariadb -N app -e \"
             SELECT if(count(*) = 2000 AND sum(balance) = (SELECT sum(amount) FROM acks)
-                AND @@innodb_flush_method = 'O_DIRECT', 'sound', 'wrong sums') FROM accounts;
+                AND @@innodb_flush_method = 'O_DIRECT', 'sound',
+                concat_ws(' ', 'wrong sums:', count(*), 'accounts have', sum(balance), 'of',
+                    (SELECT sum(amount) FROM acks))) FROM accounts;
             SELECT token FROM acks\"",
     },
 ];
@@ -76,16 +80,24 @@ impl Engine {
     /// The tokens in the database that runs.
     #[track_caller]
     fn read_live(&self, database: &Database<'_>) -> Tokens {
-        self.tokens(&until(&format!("{} answers", self.service), || {
-            let ran = database.exec(self.service, self.query);
-            if ran.code == Some(0) { Ok(ran) } else { Err(ran.stderr) }
-        }))
+        let ask = || {
+            until(&format!("{} answers", self.service), || {
+                let ran = database.exec(self.service, self.query);
+                if ran.code == Some(0) { Ok(ran) } else { Err(ran.stderr) }
+            })
+        };
+        let ran = ask();
+        if !ran.stdout.starts_with(SOUND) {
+            // The test fails either way. This tells damaged files from one wrong answer.
+            println!("{} then says: {:?}", self.service, ask().stdout.lines().next());
+        }
+        self.tokens(&ran)
     }
 
     #[track_caller]
     fn tokens(&self, ran: &Ran) -> Tokens {
         let mut lines = ran.ok().lines();
-        assert_eq!(lines.next(), Some("sound"), "{} is damaged: {}", self.volume, ran.stderr);
+        assert_eq!(lines.next(), Some(SOUND), "{} is damaged: {}", self.volume, ran.stderr);
         lines.map(str::to_owned).collect()
     }
 }
