@@ -5,7 +5,7 @@ use swarm_types::Service;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, PlannedObject, RolloutState, VersionChange,
 };
-use swarm_types::spec::service::DependencyCondition;
+use swarm_types::spec::service::{DependencyCondition, ServiceMode};
 use swarm_types::spec::stack::StackSpec;
 
 use super::refusal::DeployConflict;
@@ -13,6 +13,7 @@ use super::{DeployError, DeploymentState, service_of};
 use crate::facts::one_shot::{is_cancelled, is_undone};
 use crate::facts::slots::{ServiceSlots, is_finished};
 use crate::facts::stack::{is_same_release, newest, services_of};
+use crate::orchestrate::dependencies::has_completed;
 
 /// Whether the command deploys this service.
 fn is_named(stack: &StackSpec, service: &str) -> bool {
@@ -85,7 +86,8 @@ pub(super) fn check_unnamed(
     for spec in stack.services.iter().map(|it| &it.spec) {
         let Some(primary) = spec.task.primary() else { continue };
         let is_stopped = view.service_by_name(primary).is_some_and(|it| it.is_stopped());
-        if is_stopped && !is_named(stack, primary) {
+        let wants_tasks = spec.mode != ServiceMode::Replicated { replicas: 0 };
+        if is_stopped && wants_tasks && !is_named(stack, primary) {
             let sidecar = spec.annotations.name.clone();
             return refuse(primary, DeployConflict::UnnamedPrimary { sidecar });
         }
@@ -118,6 +120,9 @@ fn needs_another_run(view: &Snapshot, job: &Service) -> bool {
     // A restore has taken the data back to before the run.
     if is_undone(view, job) {
         return true;
+    }
+    if job.is_stopped() {
+        return !has_completed(view, job);
     }
     let slots = ServiceSlots::of(view, job);
     let has_stopped = is_cancelled(view, job) || is_finished(view, job);

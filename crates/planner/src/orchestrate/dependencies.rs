@@ -102,7 +102,7 @@ pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependen
 
 /// True if each slot of a service has a completed task of its present spec or, for jobs, of the
 /// present run. For a global service, nodes that are down are ignored.
-fn has_completed(view: &Snapshot, service: &Service) -> bool {
+pub(crate) fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
     // A job's tasks are compared by run. Other services have no `iteration`, and are compared by spec.
     let is_current = |task: &Task| {

@@ -329,6 +329,22 @@ fn deploy_of_one_service_starts_only_that_one_and_says_so() {
 }
 
 #[test]
+fn deploy_of_one_service_needs_a_stopped_migration_named_only_if_that_has_work_left() {
+    for mode in MIGRATION_MODES {
+        let mut rig = stopped(&with_migration(mode, "migrate:ends", "app:1"));
+        let mut app = with_migration(mode, "migrate:ends", "app:2");
+        app.services.retain(|it| it.spec.annotations.name == "app");
+        let options = DeployOptions { is_partial: true, ..DeployOptions::default() };
+
+        rig.plan(&app, options).expect("the migration has completed");
+        rig.update("migrate", |it| container(it).image = "migrate:2-ends".to_owned());
+        let refusal = rig.plan(&app, options).map(drop).unwrap_err().to_string();
+
+        assert!(refusal.contains("this migration has not completed"), "{mode:?}: {refusal}");
+    }
+}
+
+#[test]
 fn deploy_of_a_sidecar_needs_its_stopped_primary_named() {
     for existed in [true, false] {
         let mut proxy = single("proxy", &[]);
@@ -339,6 +355,9 @@ fn deploy_of_a_sidecar_needs_its_stopped_primary_named() {
         let options = DeployOptions { is_partial: true, ..DeployOptions::default() };
 
         let alone = rig.plan(&stack([proxy.clone()]), options).map(drop).unwrap_err().to_string();
+        let mut idle = proxy.clone();
+        idle.spec.mode = ServiceMode::Replicated { replicas: 0 };
+        rig.plan(&stack([idle]), options).expect("it starts no task");
         rig.submit(&stack([single("api", &[]), proxy]), options);
         rig.pass(30);
 
