@@ -33,7 +33,7 @@ class Generator:
         self.counts = {}
         # The row `following-sidecar`: the services that no edit since the last `up` of all services can restart.
         self.unchanged = set()
-        # Since the last `stop`, no command has started all services. Both programs refuse a sidecar of a stopped primary.
+        # Since the last `stop`, no command has started all services. Swarm refuses a sidecar of a stopped primary.
         self.has_stopped_services = False
 
     def emit(self, verb, subject="", rest=""):
