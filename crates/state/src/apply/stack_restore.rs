@@ -33,13 +33,14 @@ impl Txn {
         stopped.into_iter().try_for_each(|id| self.set_run_state(id, RunState::Starting))
     }
 
-    /// Refuses new specs, in the events from `first` on, for a stack that is being restored.
+    /// Refuses new specs and starts, in the events from `first` on, for a stack that is being restored.
     pub(super) fn check_stack_restores(&self, first: usize) -> Result<(), Refusal> {
         let stacks = self.events.iter().skip(first).filter_map(|event| match event {
             Event::Created(Object::Deployment(new)) => Some(new.stack()),
             Event::Created(Object::Service(new)) => Some(new.spec.annotations.stack()),
             Event::Updated { old: Object::Service(old), new: Object::Service(new) } => {
-                (old.spec != new.spec).then(|| old.spec.annotations.stack())
+                let starts = old.is_stopped() && !new.is_stopped();
+                (starts || old.spec != new.spec).then(|| old.spec.annotations.stack())
             }
             _ => None,
         });

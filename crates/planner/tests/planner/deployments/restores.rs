@@ -342,6 +342,23 @@ fn other_changes_are_refused_during_a_restore() {
 }
 
 #[test]
+fn unchanged_deploy_starts_no_stopped_service_during_a_restore() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    rig.world.change_all(stop_stack(&rig.world.view(), "s").unwrap().changes);
+    work(&mut rig, 10);
+    start(&mut rig, &saved, false).unwrap();
+    let mut app = first(MODE);
+    app.services.retain(|it| it.spec.annotations.name == "app");
+
+    for (files, is_partial) in [(first(MODE), false), (app, true)] {
+        let options = DeployOptions { is_partial, ..DeployOptions::default() };
+        let refusal = rig.plan(&files, options).map(drop).unwrap_err().to_string();
+
+        assert!(refusal.contains("stack s is being restored"), "{refusal}");
+    }
+}
+
+#[test]
 fn revision_that_vanishes_fails_the_restore_and_a_new_plan_warns() {
     let (mut rig, saved) = deployed(&first(MODE));
     release(&mut rig, &second(MODE));
