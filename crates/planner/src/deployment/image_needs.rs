@@ -10,7 +10,6 @@ use swarm_types::object::deployment::DeploymentState;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Deployment, DeploymentId};
 
-use super::rollback::with_current_login;
 use super::{previous, revisions_in_history, service_of};
 
 /// The images that specs name, by their [`ImageRef::lookup_name`].
@@ -111,7 +110,7 @@ pub fn specs_with_earlier_images(view: &Snapshot, deployment: &Deployment) -> Ve
         match present {
             // The service still runs that image.
             Some(present) if present.spec.image() == spec.image() => {}
-            Some(present) => specs.push(with_current_login(spec.clone(), &present.spec)),
+            Some(present) => specs.push(spec.clone().with_current_login(&present.spec)),
             // The rollback would create the service again.
             None => specs.push(spec.clone()),
         }

@@ -16,12 +16,9 @@ use swarm_types::object::deployment::{
 };
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
-use swarm_types::spec::service::{FailureAction, LoginScope, ServiceSpec};
-use swarm_types::spec::task::TaskRuntime;
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::update::may_update;
-use swarm_types::{
-    Change, ClusterTime, Deployment, IdSource, Sensitive, Service, ServiceKind, Task,
-};
+use swarm_types::{Change, ClusterTime, Deployment, IdSource, Service, ServiceKind, Task};
 
 pub(super) use automatic::after_failure;
 
@@ -416,18 +413,7 @@ fn restored(
         // Another value would start a run.
         spec.task.force_update = present.task.force_update;
     }
-    Ok(Some(with_current_login(spec, present)))
-}
-
-/// `spec` with the registry login of `present`, because its own may have expired. It keeps its own if `present`
-/// has none, or has an image from another repository.
-pub(super) fn with_current_login(spec: ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
-    let mut renewed = spec.clone();
-    if let TaskRuntime::Container(container) = &mut renewed.task.runtime {
-        container.pull.registry_auth = Sensitive::default();
-    }
-    renewed.keep_credentials(present, LoginScope::Repository);
-    if renewed.has_login() { renewed } else { spec }
+    Ok(Some(spec.with_current_login(present)))
 }
 
 /// Sets the restart counter (`force_update`) of `spec` to that of the running tasks, if they differ in nothing

@@ -108,15 +108,20 @@ impl Txn {
         } else {
             RevisionKind::RollForward
         };
-        let revision = Revision {
-            spec_version: target.spec_version,
+        let spec = ServiceSpec::clone(&target.spec).with_current_login(&old.spec);
+        let mut revision = Revision {
             restored: Some(target.number),
             update: Some(status.clone()),
-            ..self.next_revision(old, &target.spec, kind)
+            ..self.next_revision(old, &spec, kind)
         };
+        if spec == *target.spec {
+            revision.spec_version = target.spec_version;
+        } else {
+            self.need_new_version(old)?;
+        }
         let service = Service {
-            endpoint: retained_endpoint(old, &target.spec),
-            job: self.same_run(old, &target.spec),
+            endpoint: retained_endpoint(old, &spec),
+            job: self.same_run(old, &spec),
             ..(**old).clone()
         };
         self.append_revision(service, revision, Writer::Planner)

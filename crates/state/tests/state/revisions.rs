@@ -263,3 +263,24 @@ fn only_the_current_revision_and_the_rollback_target_have_a_login() {
     shop.world.must(Change::RollbackService(shop.id, Box::new(status)));
     assert_eq!(with_login(&shop), ["web:3", "web:2"]);
 }
+
+#[test]
+fn rollback_keeps_the_newer_login_for_the_same_repository() {
+    for (second, login, has_earlier_version) in
+        [("web:2", "web:2", false), ("api:2", "web:1", true)]
+    {
+        let mut shop = Shop::new();
+        shop.release("web:1");
+        let earlier_version = shop.stored().meta.spec_version;
+        shop.release(second);
+
+        shop.world.must(Change::RollbackService(shop.id, Box::new(rollback())));
+
+        let service = shop.stored();
+        let container = service.spec.task.container().unwrap();
+        assert_eq!(container.image, "web:1");
+        assert_eq!(container.pull.registry_auth.expose(), login.as_bytes());
+        // New tasks of the earlier version would share the template with the earlier login.
+        assert_eq!(service.meta.spec_version == earlier_version, has_earlier_version);
+    }
+}

@@ -23,8 +23,8 @@ pub struct Revision {
     /// The spec. While the revision is the rollback target, its spec follows scaling and rotations, so
     /// that a rollback doesn't undo them. Only that revision and the current one have a registry login.
     pub spec: Arc<ServiceSpec>,
-    /// The version that tasks of this spec have. A rollback reuses the version of its target, so the
-    /// target's remaining tasks are up to date again.
+    /// The version that tasks of this spec have. A rollback reuses the version of its target, unless it
+    /// keeps a newer registry login.
     pub spec_version: u64,
     /// Whether it changed the number of tasks.
     pub scales: bool,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Annotations;
 use super::mount::MountKind;
 use super::task::{TaskRuntime, TaskSpec};
+use crate::Sensitive;
 use crate::defaults::UPDATE_MONITOR;
 use crate::image::ImageRef;
 use crate::schedule::Schedule;
@@ -98,6 +99,18 @@ impl ServiceSpec {
         {
             new.pull.clone_from(&old.pull);
         }
+    }
+
+    /// An earlier spec with the registry login of `present`, because its own may have expired. It keeps its own
+    /// if `present` has none, or has an image from another repository.
+    #[must_use]
+    pub fn with_current_login(self, present: &Self) -> Self {
+        let mut renewed = self.clone();
+        if let TaskRuntime::Container(container) = &mut renewed.task.runtime {
+            container.pull.registry_auth = Sensitive::default();
+        }
+        renewed.keep_credentials(present, LoginScope::Repository);
+        if renewed.has_login() { renewed } else { self }
     }
 
     /// The order of updates for a spec that names none. A routed service starts the new task first, so

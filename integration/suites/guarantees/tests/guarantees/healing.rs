@@ -54,9 +54,13 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
         };
         let faults: String = entries.lines().filter(is_own).collect();
         let advice = faults.split("`swarm ").skip(1).filter_map(|it| it.split('`').next());
+        let deploy = faults
+            .contains("then deploy with `--with-registry-auth`")
+            .then(|| format!("stack deploy --yes --with-registry-auth -c compose.yaml {name}"));
         let mut fixes = advice
             .filter(|line| FIXES.iter().any(|it| line.starts_with(it)) && !line.contains("--data"))
             .map(String::from)
+            .chain(deploy)
             .peekable();
         let check = match fixes.peek() {
             _ if faults.is_empty() => violation.check,
