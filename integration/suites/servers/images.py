@@ -6,6 +6,7 @@ mkimage's command line can't set an image's user, its volumes or the owners of i
 import hashlib
 import json
 import os
+import sys
 import tempfile
 from pathlib import Path
 
@@ -32,7 +33,7 @@ def archive(name, image, cache):
     path = cache / f"{name}-{hashlib.sha256(sources.encode()).hexdigest()[:12]}.tar"
     if path.exists():
         return path
-    print(f"making the image of {name}")
+    print(f"making the image of {name}", file=sys.stderr)
     cache.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cache) as scratch:
         work = Path(scratch)

@@ -106,6 +106,7 @@ def main():
     names = arguments.servers or list(SERVERS)
     archives = [images.archive(name, SERVERS[name]["image"], arguments.cache) for name in names]
     if not arguments.dev:
+        print(*archives, sep="\n")
         return 0
 
     cluster = Cluster(arguments.program, arguments.dev, arguments.scratch)

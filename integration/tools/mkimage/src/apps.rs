@@ -15,27 +15,10 @@ pub enum App {
     /// PostgreSQL 15 on 5432/tcp, with `pgbench` and `sqlite3`; user `postgres`, trusts every client,
     /// creates its database in the volume `/data` unless it is there.
     Postgres,
-    /// MariaDB with `O_DIRECT` on its Unix socket; user `nobody`, trusts every client, creates the
-    /// database `app` in the volume `/data` unless it is there, and runs `$INIT_SQL` in it.
-    Mariadb,
     /// RabbitMQ on 5672/tcp, with `amqp-publish`. It names its folder in the volume `/var/lib/rabbitmq` after
     /// the host.
     Rabbitmq,
 }
-
-/// Without grant tables, the server needs no system database.
-const MARIADB_START: &str = r#"#!/bin/sh
-set -e
-server="/usr/sbin/mariadbd --no-defaults --skip-grant-tables --skip-networking --innodb-flush-method=O_DIRECT
-    --innodb-log-file-size=8M --innodb-buffer-pool-size=32M --innodb-stats-persistent=0"
-if [ ! -e /data/maria ]; then
-    rm -rf /data/new
-    mkdir /data/new
-    printf '%s\n' 'CREATE DATABASE app;' 'USE app;' "$INIT_SQL" | $server --bootstrap --datadir=/data/new
-    mv /data/new /data/maria
-fi
-exec $server --datadir=/data/maria --pid-file=/tmp/pid "$@"
-"#;
 
 /// The database gets its name last, so that a start that was killed leaves no half of one.
 const POSTGRES_START: &str = r#"#!/bin/sh
@@ -112,7 +95,6 @@ impl App {
             Self::Nginx => &["nginx", "nginx-common"],
             Self::Python => &["python3-minimal", "libpython3-stdlib"],
             Self::Rabbitmq => RABBITMQ_PACKAGES,
-            Self::Mariadb => &["mariadb-server-core", "mariadb-client-core"],
             Self::Postgres => {
                 &["postgresql-15", "postgresql-client-15", "libpam0g", "tzdata", "sqlite3"]
             }
@@ -123,7 +105,7 @@ impl App {
     /// takes 0.5 s of CPU time instead of 0.1 s when its modules are not compiled.
     const fn installed(self) -> &'static [&'static str] {
         match self {
-            Self::Redis | Self::Nginx | Self::Postgres | Self::Mariadb | Self::Rabbitmq => &[],
+            Self::Redis | Self::Nginx | Self::Postgres | Self::Rabbitmq => &[],
             Self::Python => &[
                 "/usr/bin/python3",
                 "-m",
@@ -158,11 +140,6 @@ impl App {
                 files.add_directory("run", 0o755);
                 files.add_directory("var/lib/nginx", 0o755);
                 files.add_directory("var/log/nginx", 0o755);
-            }
-            Self::Mariadb => {
-                files.add_file("usr/bin/start-mariadb", 0o755, MARIADB_START.into());
-                files.add_directory("run/mysqld", 0o777);
-                files.add_directory("data", 0o777);
             }
             Self::Rabbitmq => files.add_directory("var/lib/rabbitmq", 0o755),
             Self::Python => files.add_file("srv/index.html", 0o644, "it works\n".into()),
@@ -222,12 +199,6 @@ impl App {
                 ]),
                 volumes: words(&["/var/lib/rabbitmq"]),
                 exposed: words(&["5672/tcp"]),
-                ..Config::default()
-            },
-            Self::Mariadb => Config {
-                entrypoint: words(&["start-mariadb"]),
-                user: "nobody".into(),
-                volumes: words(&["/data"]),
                 ..Config::default()
             },
             Self::Postgres => Config {

@@ -6,7 +6,7 @@ use std::path::Path;
 use netns_test::{Cluster, Database, POSTGRES_IMAGE};
 use node_test::{Ran, until};
 
-pub(crate) const MARIADB_IMAGE: &str = "mariadb:10";
+pub(crate) const MARIADB_IMAGE: &str = "mariadb:first";
 /// The first line of a query's output if the database is undamaged.
 const SOUND: &str = "sound";
 
@@ -54,15 +54,20 @@ pub(crate) const ENGINES: [Engine; 3] = [
         volume: "maria",
         service: "maria",
         image: MARIADB_IMAGE,
-        open:
-            "test -e /data/maria; start-mariadb >&2 &
-            for _ in $(seq 600); do mariadb -e '' 2>/dev/null && break; kill -0 $!; sleep 0.2; done",
+        open: concat!(
+            include_str!("mariadb-server.sh"),
+            "test -e /data/maria; $mariadbd --datadir=/data/maria >&2 &
+            for _ in $(seq 600); do mariadb -e '' 2>/dev/null && break; kill -0 $!; sleep 0.2; done"
+        ),
         query: "mariadb -Ne 'CHECK TABLE accounts, acks' app | grep -v 'status.OK$' ||
             mariadb -N app -e \"
             SELECT if(count(*) = 2000 AND sum(balance) = (SELECT sum(amount) FROM acks)
-                AND @@innodb_flush_method = 'O_DIRECT', 'sound',
+                AND NOT @@innodb_data_file_buffering, 'sound',
                 concat_ws(' ', 'wrong sums:', count(*), 'accounts have', sum(balance), 'of',
-                    (SELECT sum(amount) FROM acks))) FROM accounts;
+                    (SELECT sum(amount) FROM acks), '- excess by account:',
+                    (SELECT group_concat(id, ':', balance - ifnull(booked, 0)) FROM accounts LEFT JOIN
+                        (SELECT account AS id, sum(amount) AS booked FROM acks GROUP BY 1) sums
+                        USING (id) WHERE balance <> ifnull(booked, 0)))) FROM accounts;
             SELECT token FROM acks\"",
     },
 ];

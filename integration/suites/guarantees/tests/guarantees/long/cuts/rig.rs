@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mkimage::App;
 use netns_test::{Cluster, Database, Disk, FileSystem, POSTGRES_IMAGE, Pool, Repository};
 use node_test::{Ran, until};
 use serde_json::Value;
@@ -57,10 +56,14 @@ impl<'a> Rig<'a> {
         let disks = WORKERS.map(|(node, kind)| Disk::attach(cluster, node, kind, bytes));
         let database = Database::start(cluster, &WORKERS.map(|(node, _)| node), RATE);
         database.fill(1);
-        cluster.load_app(App::Mariadb, MARIADB_IMAGE, &WORKERS.map(|(node, _)| node));
+        load_mariadb(cluster);
         for (name, image, script) in [
             ("lite", POSTGRES_IMAGE, include_str!("sqlite.sh")),
-            ("maria", MARIADB_IMAGE, include_str!("mariadb.sh")),
+            (
+                "maria",
+                MARIADB_IMAGE,
+                concat!(include_str!("mariadb-server.sh"), include_str!("mariadb.sh")),
+            ),
         ] {
             let mounts =
                 format!("--mount source={name},target=/data --mount source=pg,target=/pg,readonly");
@@ -393,6 +396,17 @@ impl<'a> Rig<'a> {
     #[track_caller]
     pub(crate) fn run(&self, line: &str) {
         let _ = self.swarm(line).ok();
+    }
+}
+
+/// Takes the image of the suite `servers`, because Debian 12's MariaDB lacks write-through.
+fn load_mariadb(cluster: &Cluster) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../servers/test");
+    let made = Command::new(&script).args(["--install", "mariadb"]).output().unwrap();
+    let made = Ran::new(script.display().to_string(), &made);
+    let archive = made.ok().lines().last().unwrap();
+    for (node, _) in WORKERS {
+        let _ = cluster.swarm(node, &["image", "load", "--input", archive]).ok();
     }
 }
 
