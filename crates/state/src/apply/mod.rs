@@ -123,7 +123,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
     // The leader's rollbacks have no origin, and must not be refused.
     if origin.is_some() {
         txn.check_host_access(first)?;
-        txn.check_stack_restores(first)?;
+        txn.check_stack_restores(changes, first)?;
     }
     txn.update_kinds(first)?;
     txn.remove_empty_stacks(first)

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_types::object::service::RunState;
-use swarm_types::{Object, Refusal, Volume};
+use swarm_types::{Change, Object, Refusal, Volume};
 
 use super::{Txn, invalid};
 use crate::event::Event;
@@ -33,17 +33,26 @@ impl Txn {
         stopped.into_iter().try_for_each(|id| self.set_run_state(id, RunState::Starting))
     }
 
-    /// Refuses new specs and starts, in the events from `first` on, for a stack that is being restored.
-    pub(super) fn check_stack_restores(&self, first: usize) -> Result<(), Refusal> {
+    /// Refuses new specs, in the events from `first` on, and orders to start for a stack that is being restored.
+    pub(super) fn check_stack_restores(
+        &self,
+        changes: &[Change],
+        first: usize,
+    ) -> Result<(), Refusal> {
+        // The events would also show the start that follows when one restore replaces another.
+        let started = changes.iter().filter_map(|change| match change {
+            Change::SetRunState(id, RunState::Starting) => self.tables.services.get(id),
+            _ => None,
+        });
         let stacks = self.events.iter().skip(first).filter_map(|event| match event {
             Event::Created(Object::Deployment(new)) => Some(new.stack()),
             Event::Created(Object::Service(new)) => Some(new.spec.annotations.stack()),
             Event::Updated { old: Object::Service(old), new: Object::Service(new) } => {
-                let starts = old.is_stopped() && !new.is_stopped();
-                (starts || old.spec != new.spec).then(|| old.spec.annotations.stack())
+                (old.spec != new.spec).then(|| old.spec.annotations.stack())
             }
             _ => None,
         });
+        let stacks = stacks.chain(started.map(|it| it.spec.annotations.stack()));
         let mut stacks = BTreeSet::from_iter(stacks).into_iter().filter(|it| !it.is_empty());
         stacks.find_map(|it| self.tables.restore_in_progress(it)).map_or(Ok(()), invalid)
     }

@@ -124,6 +124,25 @@ fn failure_keeps_all_data_and_starts_the_services_again() {
 }
 
 #[test]
+fn user_can_replace_a_restore_that_has_stopped_the_services() {
+    let (mut rig, services) = shop();
+    start(&mut rig, "shop", &VOLUMES.map(history_source)).unwrap();
+    prepare(&mut rig, 0);
+    prepare(&mut rig, 1);
+    let view = rig.world.view();
+    assert!(view.service(&services[0]).unwrap().is_stopped());
+
+    let mut changes = vec![Change::Origin(Box::default())];
+    for name in VOLUMES {
+        let mut activity = rig.status(name).volume.activity.clone();
+        activity.operation.as_mut().unwrap().id = OperationId::MAX;
+        changes.push(Change::SetVolumeActivity(rig.id(name), Box::new(activity)));
+    }
+
+    view.after(&changes).unwrap();
+}
+
+#[test]
 fn replaced_copy_joins_the_history_or_stays_and_one_id_names_both() {
     let (mut rig, _) = shop();
     rig.label("pg", HISTORY_LABEL, "1h").unwrap();
