@@ -128,7 +128,7 @@ fn spare_displaced<'s, 't: 's>(
     let displaced = unfit.iter().flat_map(|slot| slot.wanted()).filter(|task| is_displaced(task));
     let Some(displaced_version) = displaced.map(Task::spec_version).max() else { return };
     let predates_update = |task: &Task| {
-        // After a rollback, the present version is lower than the displaced one.
+        // After a rollback, the present version can be lower than the displaced one.
         let is_present = task.spec_version() == desired.service.meta.spec_version;
         task.spec_version() <= displaced_version && !is_present
     };

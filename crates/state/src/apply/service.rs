@@ -108,7 +108,11 @@ impl Txn {
         } else {
             RevisionKind::RollForward
         };
-        let spec = ServiceSpec::clone(&target.spec).with_current_login(&old.spec);
+        let mut spec = ServiceSpec::clone(&target.spec);
+        // The login of an update that has not completed may be the reason for its rollback.
+        if old.current_revision().is_some_and(|it| it.has_completed) {
+            spec = spec.with_current_login(&old.spec);
+        }
         let mut revision = Revision {
             restored: Some(target.number),
             update: Some(status.clone()),

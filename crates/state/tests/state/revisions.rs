@@ -284,3 +284,20 @@ fn rollback_keeps_the_newer_login_for_the_same_repository() {
         assert_eq!(service.meta.spec_version == earlier_version, has_earlier_version);
     }
 }
+
+#[test]
+fn rollback_of_an_unfinished_update_returns_to_the_earlier_login() {
+    let mut shop = Shop::new();
+    shop.release("web:1");
+    let earlier = shop.stored();
+    shop.update(|spec| {
+        let TaskRuntime::Container(container) = &mut spec.task.runtime else { unreachable!() };
+        container.image = "web:2".to_owned();
+        container.pull.registry_auth = Sensitive::new("wrong".into());
+    });
+
+    shop.world.must(Change::RollbackService(shop.id, Box::new(rollback())));
+
+    assert_eq!(shop.stored().spec, earlier.spec);
+    assert_eq!(shop.stored().meta.spec_version, earlier.meta.spec_version);
+}

@@ -21,7 +21,7 @@ pub struct Service {
     /// Stays the same across updates and rollbacks. A service that is removed and created again
     /// under the same name is a different service.
     pub id: ServiceId,
-    /// Tasks record the `spec_version` they were created from. A rollback restores the earlier
+    /// Tasks record the `spec_version` they were created from. A rollback usually restores the earlier
     /// `spec_version` with the earlier spec, so this version can decrease.
     pub meta: Meta,
     /// The desired state, validated and with its defaults filled in.
