@@ -353,7 +353,9 @@ impl Claim<'_> {
 
     fn check_old_store(&self, wanted: &Release) -> Verdict {
         let old = self.event.release_before(&wanted.service).map_or("", |it| &it.store);
-        let is_named = self.event.output.contains(old.trim_start_matches('.'));
+        // Of two clients, only the one that makes the change is warned.
+        let outputs = [&self.event.output, &self.event.twin_output];
+        let is_named = outputs.iter().any(|it| it.contains(old.trim_start_matches('.')));
         if old != wanted.store && !is_named && !self.is_unchanged(&wanted.service) {
             return Err(self.violation("G1/left-behind", old));
         }

@@ -54,6 +54,8 @@ pub(crate) struct Event {
     /// Without the plan, which names changed labels and interrupted volumes. That must not count as a warning
     /// about them.
     pub(crate) output: String,
+    /// The output of the second client, if the command was doubled.
+    pub(crate) twin_output: String,
     pub(crate) plan: Plan,
     pub(crate) restore: Option<Restore>,
     /// The output of `doctor` right after a command whose client drops warnings.
@@ -88,6 +90,7 @@ impl Event {
             end: start,
             code: None,
             output,
+            twin_output: String::new(),
             plan: Plan::default(),
             restore: None,
             doctor: String::new(),
@@ -338,6 +341,10 @@ impl Stack {
                 .chain(second.map(|it| it.join().unwrap()))
                 .collect()
         });
+        if let [one, other] = &mut events[..] {
+            one.twin_output.clone_from(&other.output);
+            other.twin_output.clone_from(&one.output);
+        }
         events.sort_by_key(|it| it.start);
         let first = self.events.len();
         self.events.extend(events);
@@ -378,6 +385,10 @@ impl Stack {
                 });
                 self.undisturbed = healthy.map(|it| it.id).collect();
             }
+        }
+        if self.events[first..].iter().any(undo::needs_admin) {
+            return self
+                .run(hosts, &Command { is_deployer: false, expected: None, ..command.clone() });
         }
         Ok(())
     }

@@ -118,6 +118,15 @@ pub(crate) fn fill_in(
     Some(Command { words, ..command.clone() })
 }
 
+/// A deployer can't restore a removed volume while a node has an old copy of it, as the known limits say. An
+/// admin then repeats the command, and is judged instead.
+pub(crate) fn needs_admin(event: &Event) -> bool {
+    event.name == RESTORE
+        && event.command.is_deployer
+        && event.is_refused
+        && event.output.contains("which belongs to no stack on ")
+}
+
 /// Judges one command.
 pub(crate) fn check(
     hosts: &Hosts,
@@ -126,7 +135,7 @@ pub(crate) fn check(
     mark: Option<&Mark>,
 ) -> Verdict {
     check_rights(event)?;
-    if event.name != RESTORE {
+    if event.name != RESTORE || needs_admin(event) {
         return Ok(());
     }
     let stack = &event.project.name;
