@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::path::Path;
 
+use node_test::Ran;
 use prost::Message;
 use swarm_crypto::ca::CertificateFiles;
 use swarm_crypto::{Credentials, tls};
@@ -39,10 +40,10 @@ impl Control {
         Ok(Self { client: ControlClient::new(channel), ids: IdSource::system() })
     }
 
-    /// Creates a service without tasks, as a user with a usual spec would.
-    pub(crate) async fn create(&mut self) -> Result<(), tonic::Status> {
-        let request = request(&self.ids.draw());
-        self.client.create_service(request).await.map(drop)
+    /// Creates a service without tasks, as a user with a usual spec would. `image` is from [`pinned_image`].
+    pub(crate) async fn create(&mut self, image: &str) -> Result<(), tonic::Status> {
+        let id = self.ids.draw();
+        self.client.create_service(request(&id, &spec_with(&id, image))).await.map(drop)
     }
 
     /// Creates a service of one task on every worker.
@@ -51,9 +52,7 @@ impl Control {
         let mut spec = spec(&id);
         spec.mode = ServiceMode::Global;
         spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
-        let spec = Some(v1::ServiceSpec::from(&spec));
-        let request = v1::CreateServiceRequest { spec, ..request(&id) };
-        self.client.create_service(request).await.map(drop)
+        self.client.create_service(request(&id, &spec)).await.map(drop)
     }
 
     /// Asks for the smallest thing that needs neither log nor quorum. Returns the index of the last
@@ -64,19 +63,35 @@ impl Control {
     }
 }
 
-fn request(id: &RequestId) -> v1::CreateServiceRequest {
-    let spec = Some(v1::ServiceSpec::from(&spec(id)));
+/// The test image with its digest, as the CLI sends an image. `swarm` runs a command on a node that has it.
+///
+/// A manager reads such an image once. It would ask the registry about a tag for each service.
+pub(crate) fn pinned_image(swarm: impl Fn(&[&str]) -> Ran) -> String {
+    let digest = swarm(&["image", "ls", "--no-trunc", "--format", "{{.ID}}", "busybox:test"]);
+    format!("busybox:test@{}", digest.ok().trim())
+}
+
+fn request(id: &RequestId, spec: &ServiceSpec) -> v1::CreateServiceRequest {
+    let spec = Some(v1::ServiceSpec::from(spec));
     v1::CreateServiceRequest { request_id: id.as_str().into(), spec, ..Default::default() }
 }
 
 /// Bytes of what [`Control::create`] sends.
-pub(crate) fn request_size() -> usize {
-    request(&IdSource::system().draw()).encoded_len()
+pub(crate) fn request_size(image: &str) -> usize {
+    let id = IdSource::system().draw();
+    request(&id, &spec_with(&id, image)).encoded_len()
 }
 
+/// A spec on the host's network, for simulated nodes, which pull no image.
 pub(crate) fn spec(id: &RequestId) -> ServiceSpec {
+    let mut spec = spec_with(id, "registry.example.com/team/web:1.2.3");
+    spec.task.networks = vec![NetworkAttachmentConfig::default()];
+    spec
+}
+
+fn spec_with(id: &RequestId, image: &str) -> ServiceSpec {
     let container = ContainerSpec {
-        image: "registry.example.com/team/web:1.2.3".to_owned(),
+        image: image.to_owned(),
         env: (0..4).map(|at| format!("VARIABLE_{at}=a value of usual length")).collect(),
         ..ContainerSpec::default()
     };
@@ -85,7 +100,6 @@ pub(crate) fn spec(id: &RequestId) -> ServiceSpec {
         mode: ServiceMode::Replicated { replicas: 0 },
         task: TaskSpec {
             runtime: TaskRuntime::Container(Box::new(container)),
-            networks: vec![NetworkAttachmentConfig::default()],
             ..TaskSpec::default()
         },
         ..ServiceSpec::default()

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use node_test::Node;
 
-use crate::control::Control;
+use crate::control::{Control, pinned_image};
 use crate::figure::{figure, median, millis, note, spread};
 use crate::{Effort, Outcome};
 
@@ -26,7 +26,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (9, 500),
         Effort::Smoke => (3, 100),
     };
-    let node = Node::founded();
+    let node = Node::ready();
     let mut all = Vec::new();
     for _ in 0..runs {
         all.push(node.netns().run(|| one_run(&node, creates).map_err(|error| error.to_string()))?);
@@ -53,6 +53,7 @@ struct Medians {
 
 fn one_run(node: &Node, creates: usize) -> Result<Medians, Box<dyn std::error::Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let image = pinned_image(|words| node.swarm(words));
     runtime.block_on(async {
         let mut control = Control::of(&node.dir().join("state"))?;
         let mut disk = RawDisk::beside(&node.dir().join("state"))?;
@@ -60,10 +61,10 @@ fn one_run(node: &Node, creates: usize) -> Result<Medians, Box<dyn std::error::E
         let mut raw = Vec::new();
         let mut trip = Vec::new();
         // Connects, and warms what is used first.
-        control.create().await?;
+        control.create(&image).await?;
         for _ in 0..creates {
             let start = Instant::now();
-            control.create().await?;
+            control.create(&image).await?;
             create.push(millis(start.elapsed()));
             raw.push(millis(disk.commit()?));
             let start = Instant::now();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use node_test::Node;
 
-use crate::control::Control;
+use crate::control::{Control, pinned_image};
 use crate::figure::{note, spread};
 use crate::process::cpu;
 use crate::{Effort, Outcome};
@@ -22,7 +22,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     let mut ratio = vec![];
     for _ in 0..runs {
         // A fresh store each time: what was created before must not matter, so it does not.
-        let node = Node::founded();
+        let node = Node::ready();
         let alone =
             node.netns().run(|| storm(&node, 1, time).map_err(|error| error.to_string()))?;
         let crowd =
@@ -50,6 +50,7 @@ struct Pace {
 
 fn storm(node: &Node, clients: usize, time: Duration) -> Result<Pace, Box<dyn std::error::Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let image = pinned_image(|words| node.swarm(words));
     runtime.block_on(async {
         let mut connected = Vec::new();
         for _ in 0..clients {
@@ -62,10 +63,11 @@ fn storm(node: &Node, clients: usize, time: Duration) -> Result<Pace, Box<dyn st
         let writers: Vec<_> = connected
             .into_iter()
             .map(|mut control| {
+                let image = image.clone();
                 tokio::spawn(async move {
                     let mut created = 0_u32;
                     while start.elapsed() < time {
-                        control.create().await?;
+                        control.create(&image).await?;
                         created += 1;
                     }
                     Ok::<_, tonic::Status>(created)

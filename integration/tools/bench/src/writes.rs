@@ -38,7 +38,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     let rounds = usize::try_from(setting("BENCH_ROUNDS", rounds)?)?;
     let host = HostLoad::look()?;
     let cluster = Cluster::of(MANAGERS, 0);
-    let rig = Rig { etcd: Etcd::up(&cluster, MANAGERS)?, cluster };
+    cluster.load_image();
+    let image = control::pinned_image(|words| cluster.swarm("m1", words));
+    let rig = Rig { etcd: Etcd::up(&cluster, MANAGERS)?, cluster, image };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     for clients in [1, 8, 64] {
         let figures = runtime.block_on(rig.compare(clients, rounds, time));
@@ -62,6 +64,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
 struct Rig {
     etcd: Etcd,
     cluster: Cluster,
+    image: String,
 }
 
 /// One value a round. Processor time is of all members together, for each write; `entries` are
@@ -120,7 +123,7 @@ impl Rig {
     }
 
     /// Connections to the leader, each used once.
-    async fn controls(&self, clients: usize) -> Result<Vec<Control>, Failure> {
+    async fn controls(&self, clients: usize) -> Result<Vec<Creator>, Failure> {
         let wait = Wait::at_most(DEADLINE).every(PAUSE);
         let leader = wait.eventually("a manager leads", || self.cluster.leader("m1")).await;
         let address =
@@ -131,7 +134,7 @@ impl Rig {
             let control = Control::at(&format!("{address}:2377"), &state);
             let mut control = control.map_err(|why| why.to_string())?;
             control.round_trip().await?;
-            controls.push(control);
+            controls.push(Creator { control, image: self.image.clone() });
         }
         Ok(controls)
     }
@@ -140,7 +143,7 @@ impl Rig {
         let leader = self.etcd.leader().await?;
         let mut keys = Vec::new();
         for _ in 0..clients {
-            keys.push(Keys::at(&leader, control::request_size()).await?);
+            keys.push(Keys::at(&leader, control::request_size(&self.image)).await?);
         }
         Ok(keys)
     }
@@ -151,9 +154,14 @@ trait Write: Send + 'static {
     fn write(&mut self) -> impl Future<Output = Result<(), tonic::Status>> + Send;
 }
 
-impl Write for Control {
+struct Creator {
+    control: Control,
+    image: String,
+}
+
+impl Write for Creator {
     async fn write(&mut self) -> Result<(), tonic::Status> {
-        self.create().await
+        self.control.create(&self.image).await
     }
 }
 
@@ -172,9 +180,9 @@ async fn insist(client: &mut impl Write) -> Result<(), tonic::Status> {
 }
 
 /// Index of the last entry that the leader has applied.
-async fn applied(controls: &mut [Control]) -> Result<u64, Failure> {
-    let control = controls.first_mut().ok_or("nobody writes")?;
-    Ok(control.round_trip().await?)
+async fn applied(creators: &mut [Creator]) -> Result<u64, Failure> {
+    let creator = creators.first_mut().ok_or("nobody writes")?;
+    Ok(creator.control.round_trip().await?)
 }
 
 struct Pace {
