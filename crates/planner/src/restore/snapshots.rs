@@ -50,6 +50,8 @@ pub enum RestoreSource<'a> {
     InDoubt,
     /// A restore or a failover has abandoned all its backups, so the user must choose.
     Abandoned,
+    /// It is unclear whether a recent backup came before a restore or a failover, so the user must choose.
+    MaybeAbandoned,
 }
 
 /// A volume of the state or of the repository.
@@ -127,6 +129,12 @@ fn has_data_of(
     cataloged == Some(&snapshot.volume) || snapshot.time >= written_at
 }
 
+/// The moment that a snapshot shows. A database dump shows no single one, so the start of its backup counts.
+fn taken_at(snapshot: &BackupSnapshot) -> Timestamp {
+    let started = Timestamp(0).after(snapshot.time.duration_since(UNIX_EPOCH).unwrap_or_default());
+    snapshot.taken.as_ref().map_or(started, |span| *span.start())
+}
+
 impl<'a> Candidate<'a, '_> {
     /// Chooses this volume's snapshot, or says why it gets none. `all` are the volumes of the restore.
     fn source(&self, all: &[Self], is_drill: bool) -> RestoreSource<'a> {
@@ -146,10 +154,15 @@ impl<'a> Candidate<'a, '_> {
         if !self.is_restorable() {
             return RestoreSource::OnlyFolder(newest);
         }
+        let chosen = self.newest_common(all);
+        let group = self.group(all);
+        if all.iter().any(|it| group.contains(it.name) && it.has_doubt_since(chosen)) {
+            return RestoreSource::MaybeAbandoned;
+        }
         if self.own.iter().all(|snapshot| self.has_abandoned(snapshot)) {
             return RestoreSource::Abandoned;
         }
-        match self.newest_common(all) {
+        match chosen {
             Some(snapshot) => self.check_origin(snapshot),
             None => RestoreSource::NoCommonBackup,
         }
@@ -158,13 +171,19 @@ impl<'a> Candidate<'a, '_> {
     /// Whether the snapshot shows writes that the volume has since discarded, because a restore or a
     /// failover took it back to an earlier state.
     fn has_abandoned(&self, snapshot: &BackupSnapshot) -> bool {
-        let Some(record) = self.record else { return false };
-        let started =
-            Timestamp(0).after(snapshot.time.duration_since(UNIX_EPOCH).unwrap_or_default());
-        // A database dump has no `taken`, as it shows no single moment. The start of its backup counts
-        // then.
-        let taken_at = snapshot.taken.as_ref().map_or(started, |span| *span.start());
-        Lineage::of(record.volume).has_abandoned(taken_at)
+        self.record.is_some_and(|it| Lineage::of(it.volume).has_abandoned(taken_at(snapshot)))
+    }
+
+    /// Whether a snapshot's generation contradicts [`Self::has_abandoned`], which goes by clocks. Backups
+    /// before the `chosen` one don't count, because they can't change the choice.
+    fn has_doubt_since(&self, chosen: Option<&BackupSnapshot>) -> bool {
+        let Some(RecordedVolume { volume, .. }) = self.record else { return false };
+        let lineage = Lineage::of(volume);
+        self.own
+            .iter()
+            .skip_while(|snapshot| chosen.is_some_and(|it| it.backup != snapshot.backup))
+            .filter(|snapshot| volume.id.as_str() == snapshot.volume)
+            .any(|it| lineage.is_unsure_of(taken_at(it), (volume.id, it.generation)))
     }
 
     /// Whether its newest snapshot has the whole volume, and not only a folder.

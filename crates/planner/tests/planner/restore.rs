@@ -209,20 +209,58 @@ fn catalog_is_not_one_of_the_restored_cluster() {
     }
 }
 
-#[test]
-fn backup_that_a_restore_has_abandoned_is_skipped() {
-    let mut pg = volume("pg", &mut IdSource::seeded(1));
-    let left_at = swarm_types::ClusterTime::default().after(Duration::from_secs(4));
+/// Plans for a volume whose first generation a restore has ended at second 5 of the leader's clock, with the
+/// data of second 2. `backups` are pairs of a time and a generation.
+fn plan_after_rewind(backups: &[(u64, u64)]) -> String {
+    let (pg, listing) = rewound(backups, &mut IdSource::seeded(1));
+    plan(&[record(&pg, &[])], &listing, false)
+}
+
+fn rewound(backups: &[(u64, u64)], ids: &mut IdSource) -> (Volume, RepositoryListing) {
+    let mut pg = Volume { generation: 2, ..volume("pg", ids) };
+    let left_at = ClusterTime::default().after(Duration::from_secs(5));
     pg.activity.leave_generation(1, "restore", left_at);
     pg.activity.old_copies[0].rewound_to = Some(swarm_types::Timestamp(2_000_000_000));
-    let cases: [(&[u64], &str); 3] = [(&[1, 3], "1"), (&[1, 3, 9], "9"), (&[3], "Abandoned")];
-    for (times, expected) in cases {
-        let snapshots = Vec::from_iter(times.iter().map(|time| saved(&pg, *time)));
-        let listing = RepositoryListing {
-            snapshots: [("pg".to_owned(), snapshots)].into(),
-            ..RepositoryListing::default()
-        };
+    let snapshots =
+        backups.iter().map(|&(time, generation)| BackupSnapshot { generation, ..saved(&pg, time) });
+    let listing = RepositoryListing {
+        snapshots: [("pg".to_owned(), snapshots.collect())].into(),
+        ..RepositoryListing::default()
+    };
+    (pg, listing)
+}
 
-        assert_eq!(plan(&[record(&pg, &[])], &listing, false), expected, "{times:?}");
-    }
+#[test]
+fn doubt_about_one_volume_stops_those_that_are_mounted_with_it() {
+    let ids = &mut IdSource::seeded(1);
+    let (pg, mut listing) = rewound(&[(1, 1), (4, 2)], ids);
+    let wal = volume("wal", ids);
+    listing.snapshots.insert("wal".to_owned(), vec![saved(&wal, 1), saved(&wal, 4)]);
+    let db = ["db".to_owned()];
+    let other = ["other".to_owned()];
+
+    let together = plan(&[record(&pg, &db), record(&wal, &db)], &listing, false);
+    let apart = plan(&[record(&pg, &db), record(&wal, &other)], &listing, false);
+
+    assert_eq!(together, "MaybeAbandoned, MaybeAbandoned");
+    assert_eq!(apart, "MaybeAbandoned, 4");
+}
+
+#[test]
+fn backup_that_a_restore_has_abandoned_is_skipped() {
+    assert_eq!(plan_after_rewind(&[(1, 1), (3, 1)]), "1");
+    assert_eq!(plan_after_rewind(&[(1, 1), (3, 1), (9, 2)]), "9");
+    assert_eq!(plan_after_rewind(&[(3, 1)]), "Abandoned");
+}
+
+#[test]
+fn user_chooses_if_a_wrong_clock_hides_which_backup_is_abandoned() {
+    // The leader's clock was ahead, so a backup after the restore seems to precede it.
+    assert_eq!(plan_after_rewind(&[(1, 1), (4, 2)]), "MaybeAbandoned");
+    assert_eq!(plan_after_rewind(&[(4, 2)]), "MaybeAbandoned");
+    // It was behind, so an abandoned backup seems to follow the restore.
+    assert_eq!(plan_after_rewind(&[(1, 1), (6, 1)]), "MaybeAbandoned");
+    // A later backup ends the doubt.
+    assert_eq!(plan_after_rewind(&[(1, 1), (4, 2), (9, 2)]), "9");
+    assert_eq!(plan_after_rewind(&[(1, 1), (6, 1), (9, 2)]), "9");
 }

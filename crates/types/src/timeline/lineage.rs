@@ -44,6 +44,14 @@ impl Lineage {
         !self.has_ancestor(taken_at, None, Timestamp(i64::MAX))
     }
 
+    /// Whether a backup's time and its generation disagree on whether it is abandoned. Either can mislead: the
+    /// leader's clock may have been wrong, and a restored cluster counts some generations again.
+    #[must_use]
+    pub fn is_unsure_of(&self, taken_at: Timestamp, generation: (VolumeId, u64)) -> bool {
+        self.has_ancestor(taken_at, Some(generation), Timestamp(i64::MAX))
+            == self.has_abandoned(taken_at)
+    }
+
     /// Whether it is known where the volume went after the generation of this state.
     #[must_use]
     pub fn records_end_of(&self, state: &SavedState) -> bool {

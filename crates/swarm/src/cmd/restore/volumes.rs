@@ -202,6 +202,10 @@ fn announce<'a>(
         RestoreSource::Abandoned => anyhow::bail!(
             "a restore or failover had taken it back before all its backups; {choice}"
         ),
+        RestoreSource::MaybeAbandoned => anyhow::bail!(
+            "a restore or failover may have abandoned its newest backups: a clock was wrong, or a \
+             lost node has saved replaced data; {choice}"
+        ),
         RestoreSource::NoCommonBackup => anyhow::bail!(
             "no backup has it together with the other volumes of its services; to combine backups \
              from different times, run `swarm volume restore --only --force --node NODE {name}`"

@@ -7,7 +7,7 @@ use swarm_planner::{
 };
 use swarm_state::Snapshot;
 use swarm_types::backup_snapshot::BackupSnapshot;
-use swarm_types::{ClusterTime, OperationId, Volume, VolumeId};
+use swarm_types::{ClusterTime, OperationId, Timestamp, Volume, VolumeId};
 
 use super::Writes;
 
@@ -26,6 +26,17 @@ struct Saved {
     backup: OperationId,
     writes: Writes,
     listed: BackupSnapshot,
+}
+
+impl Saved {
+    /// Whether a restore or failover has taken the volume back to a time before this backup.
+    fn is_abandoned(&self, volume: &Volume) -> bool {
+        let saved_at = self.listed.time.duration_since(UNIX_EPOCH).unwrap();
+        volume.activity.old_copies.iter().any(|old| {
+            old.generation >= self.listed.generation
+                && old.rewound_to.is_some_and(|to| to < Timestamp(0).after(saved_at))
+        })
+    }
 }
 
 impl Repository {
@@ -82,8 +93,19 @@ impl Repository {
         listing
     }
 
+    /// Whether a wrong clock has put a backup on the wrong side of a restore or failover.
+    fn has_misleading_time(&self, volume: &Volume) -> bool {
+        let mut rewinds = volume.activity.old_copies.iter().filter(|it| it.rewound_to.is_some());
+        rewinds.any(|old| {
+            self.saved.iter().filter(|it| it.volume == volume.id).any(|it| {
+                (it.listed.generation > old.generation)
+                    != (it.listed.time > system_time(old.left_at))
+            })
+        })
+    }
+
     /// Each saved volume gets its own data, or a reason. Volumes of one service come from one backup, and
-    /// a volume that is mounted alone from its newest one.
+    /// a volume that is mounted alone from its newest one that is not abandoned.
     fn check_plan(&self, state: &Snapshot, listing: &RepositoryListing) {
         let statuses = volume_statuses(state);
         let records = Vec::from_iter(statuses.iter().map(|it| RecordedVolume {
@@ -103,6 +125,9 @@ impl Repository {
             let newest = self.saved.iter().rfind(|it| it.volume.as_str() == id);
             let source = plan.iter().find(|it| it.name == name).map(|it| it.source);
             let record = records.iter().find(|it| it.volume.name() == name);
+            let is_kept = |it: &&Saved| record.is_none_or(|own| !it.is_abandoned(own.volume));
+            let newest_kept =
+                self.saved.iter().filter(is_kept).rfind(|it| it.volume.as_str() == id);
             let shares_service = |other: &&RecordedVolume<'_>| {
                 other.volume.name() != name
                     && record.is_some_and(|own| {
@@ -121,13 +146,18 @@ impl Repository {
                             own.any(|it| it.listed.lineage != record.volume.activity.lineage)
                         })
                     }
+                    Some(RestoreSource::MaybeAbandoned) => {
+                        let mut group = neighbors.iter().copied().chain(record);
+                        group.any(|it| self.has_misleading_time(it.volume))
+                    }
+                    Some(RestoreSource::Abandoned) => newest.is_some() && newest_kept.is_none(),
                     Some(_) => false,
                 };
                 assert!(is_justified, "{name} is not restored: {source:?}");
                 continue;
             };
             assert_eq!(own.volume.as_str(), id, "{name} gets the data of another volume");
-            let is_newest = newest.is_some_and(|it| it.writes == own.writes);
+            let is_newest = newest_kept.is_some_and(|it| it.writes == own.writes);
             assert!(is_newest || !neighbors.is_empty(), "{name} gets outdated data");
             for other in neighbors.iter().filter_map(|it| chosen(it.volume.name())) {
                 assert_eq!(
