@@ -43,8 +43,10 @@ pub(crate) async fn sweep(local: &LocalNode) {
 /// Marks the logs of failed tasks until the daemon stops. Exit codes cannot tell a crash from a stop.
 pub(crate) async fn mark_crashes(local: &LocalNode) {
     let mut marked = BTreeSet::new();
+    let mut membership = local.membership.clone();
     loop {
-        let tasks = local.member().await.ok().flatten().map(|member| member.tasks.clone());
+        membership.mark_unchanged();
+        let tasks = local.current_member().map(|member| member.tasks.clone());
         if let Some(mut tasks) = tasks {
             tasks.mark_changed();
             while tasks.changed().await.is_ok() {
@@ -60,7 +62,9 @@ pub(crate) async fn mark_crashes(local: &LocalNode) {
                 marked = failed;
             }
         }
-        sleep(SWEEP_INTERVAL).await;
+        if membership.changed().await.is_err() {
+            return;
+        }
     }
 }
 
