@@ -29,13 +29,17 @@ struct Saved {
 }
 
 impl Saved {
-    /// Whether a restore or failover has taken the volume back to a time before this backup.
-    fn is_abandoned(&self, volume: &Volume) -> bool {
-        let saved_at = self.listed.time.duration_since(UNIX_EPOCH).unwrap();
-        volume.activity.old_copies.iter().any(|old| {
-            old.generation >= self.listed.generation
-                && old.rewound_to.is_some_and(|to| to < Timestamp(0).after(saved_at))
-        })
+    /// Whether a restore or failover has taken the volume back to a time before this backup. `None` after
+    /// several: a later one may undo an earlier one, and with wrong clocks their times don't show that.
+    fn is_abandoned(&self, volume: &Volume) -> Option<bool> {
+        let saved_at = Timestamp(0).after(self.listed.time.duration_since(UNIX_EPOCH).unwrap());
+        let since =
+            volume.activity.old_copies.iter().filter(|it| it.generation >= self.listed.generation);
+        match Vec::from_iter(since.filter_map(|it| it.rewound_to))[..] {
+            [] => Some(false),
+            [to] => Some(to < saved_at),
+            _ => None,
+        }
     }
 }
 
@@ -125,9 +129,10 @@ impl Repository {
             let newest = self.saved.iter().rfind(|it| it.volume.as_str() == id);
             let source = plan.iter().find(|it| it.name == name).map(|it| it.source);
             let record = records.iter().find(|it| it.volume.name() == name);
-            let is_kept = |it: &&Saved| record.is_none_or(|own| !it.is_abandoned(own.volume));
-            let newest_kept =
-                self.saved.iter().filter(is_kept).rfind(|it| it.volume.as_str() == id);
+            let is_abandoned =
+                |it: &Saved| record.map_or(Some(false), |own| it.is_abandoned(own.volume));
+            let newest_kept = (self.saved.iter())
+                .rfind(|it| it.volume.as_str() == id && is_abandoned(it) == Some(false));
             let shares_service = |other: &&RecordedVolume<'_>| {
                 other.volume.name() != name
                     && record.is_some_and(|own| {
@@ -157,7 +162,8 @@ impl Repository {
                 continue;
             };
             assert_eq!(own.volume.as_str(), id, "{name} gets the data of another volume");
-            let is_newest = newest_kept.is_some_and(|it| it.writes == own.writes);
+            assert_ne!(is_abandoned(own), Some(true), "{name} gets abandoned data");
+            let is_newest = newest_kept.is_none_or(|it| it.writes == own.writes);
             assert!(is_newest || !neighbors.is_empty(), "{name} gets outdated data");
             for other in neighbors.iter().filter_map(|it| chosen(it.volume.name())) {
                 assert_eq!(
