@@ -20,7 +20,8 @@ use crate::schema::Schema;
 use crate::v1;
 
 /// The levels before the present one, from 1.
-const OLDER: [&str; LEVEL as usize - 1] = [include_str!("../../../proto/levels/1.txt")];
+const OLDER: [&str; LEVEL as usize - 1] =
+    [include_str!("../../../proto/levels/1.txt"), include_str!("../../../proto/levels/2.txt")];
 
 static SCHEMAS: LazyLock<Vec<Schema>> =
     LazyLock::new(|| OLDER.into_iter().map(Schema::parse).collect());

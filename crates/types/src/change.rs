@@ -66,7 +66,7 @@ pub struct Entry {
 
 /// The level this version writes and understands. Level 1 was never released. Tests use it to
 /// simulate an older version.
-pub const LEVEL: u32 = 2;
+pub const LEVEL: u32 = 3;
 
 static KNOWN: AtomicU32 = AtomicU32::new(LEVEL);
 

@@ -13,6 +13,7 @@ use crate::kit::*;
 const HASHES: [&str; LEVEL as usize] = [
     "f21fb581047f2500cd278b2652cd4a782b06c8816a3efb031aee92c5ea6490e4",
     "d0424237734b816adbce26c2f9ee9148e23d209d026ffd3d052ca15c92bf3da4",
+    "d0424237734b816adbce26c2f9ee9148e23d209d026ffd3d052ca15c92bf3da4",
 ];
 
 /// Returns an id that depends only on this number.
