@@ -211,7 +211,9 @@ fn call_with_name(dir: &File, number: u32, name: &OsStr) -> io::Result<()> {
     call(dir, _IOW::<VolArgs>(MAGIC, number), &mut VolArgs { fd: 0, name: padded(name)? })
 }
 
-pub(crate) fn holds(path: &Path) -> bool {
+/// Whether the path is on btrfs.
+#[must_use]
+pub fn holds(path: &Path) -> bool {
     statfs(path).is_ok_and(|found| found.f_type == libc::BTRFS_SUPER_MAGIC)
 }
 

@@ -17,6 +17,7 @@ mod budget;
 mod error;
 mod held;
 mod image;
+pub mod innodb;
 mod loop_device;
 mod mount_point;
 mod pool;
@@ -24,7 +25,7 @@ mod program;
 mod shrinking;
 pub mod subvolume;
 
-pub use btrfs::is_subvolume;
+pub use btrfs::{holds as is_on_btrfs, is_subvolume};
 pub use budget::{Pressure, Usage, Want, host_share};
 pub use error::Error;
 pub use held::{Held, held_bytes, written_bytes};

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod faults;
+mod innodb;
 mod kinds;
 mod rig;
 mod shrinking;

@@ -155,6 +155,7 @@ impl Runtime {
             }
         }
         self.unmount_subpaths(id, &extension).await?;
+        self.protect_tables(extension.volumes.iter().map(|it| it.name.clone()).collect()).await;
         if permitted.await.is_err() {
             self.delete_task(id).await?;
             return Err(Error::NoProcess { id: id.into() });

@@ -11,6 +11,7 @@
 //! - [`pooled`]: keeps volumes in the btrfs pool, where they have [`snapshots`]. [`links`] own both.
 //! - [`log`]: keeps one directory of a pooled volume outside the pool, and makes each snapshot whole.
 //! - [`history`]: keeps the earlier states of pooled volumes.
+//! - [`innodb`]: keeps MariaDB's commits safe on btrfs.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
 //! - [`fingerprint`]: tells whether two folders have the same files.
@@ -33,6 +34,7 @@ pub(crate) mod fingerprint;
 pub(crate) mod history;
 mod holders;
 mod images;
+mod innodb;
 mod links;
 pub(crate) mod log;
 pub(crate) mod options;

@@ -48,6 +48,7 @@ impl Runtime {
                 never = runtime.keep_history_thinned() => never,
                 never = runtime.keep_space_free() => never,
                 never = runtime.keep_holders_known() => never,
+                never = runtime.keep_tables_protected() => never,
             }
         })
     }

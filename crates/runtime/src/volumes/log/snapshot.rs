@@ -8,6 +8,7 @@ use swarm_pool::subvolume;
 
 use super::{Log, Place, Record, mirror, stamp};
 use crate::Error;
+use crate::volumes::innodb;
 
 /// A snapshot that is about to be taken. It has the log's lock, so a freeze never waits for that.
 pub(in crate::volumes) struct Prepared {
@@ -31,6 +32,7 @@ impl Log {
     }
 
     pub(in crate::volumes) fn prepare_snapshot(self, path: &Path) -> Result<Prepared, Error> {
+        innodb::protect(&self.files);
         let split = self.update_copy()?;
         Ok(Prepared { log: self, split, path: path.to_owned() })
     }

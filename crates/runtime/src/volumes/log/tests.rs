@@ -78,6 +78,17 @@ fn cut_after(mut steps: usize) -> impl FnMut() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn snapshot_makes_the_tables_of_mariadb_synchronous_first() {
+    let rig = Rig::new();
+    rig.sh("touch db/aria_log_control db/ibdata1");
+
+    let snapshot = rig.snapshot("first");
+
+    assert!(sh(&snapshot, "lsattr db/ibdata1").starts_with("--S"));
+}
+
+#[test]
+#[ignore = "needs root"]
 fn split_and_join_keep_all_files_wherever_they_are_cut_off() {
     let rig = Rig::new();
     for steps in 0.. {

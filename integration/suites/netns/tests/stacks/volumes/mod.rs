@@ -6,6 +6,7 @@ mod conversions;
 mod fork;
 mod history;
 mod host_folder;
+mod innodb;
 mod log;
 mod moves;
 mod pauses;

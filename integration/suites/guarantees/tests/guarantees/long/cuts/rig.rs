@@ -399,7 +399,7 @@ impl<'a> Rig<'a> {
     }
 }
 
-/// Takes the image of the suite `servers`, because Debian 12's MariaDB lacks write-through.
+/// Takes the image of the suite `servers`.
 fn load_mariadb(cluster: &Cluster) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../servers/test");
     let made = Command::new(&script).args(["--install", "mariadb"]).output().unwrap();
