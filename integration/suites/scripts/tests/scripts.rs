@@ -142,6 +142,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root, Git and the crates' registry"]
+    fn cargo_install() {
+        exec("integration/suites/cargo/install", &[]);
+    }
+
+    #[test]
     #[ignore = "needs root, to switch to another user"]
     fn cargo_test() {
         exec("integration/suites/cargo/test", &[]);
