@@ -20,6 +20,10 @@ profile swarm-default flags=(attach_disconnected,mediate_deleted) {
   ptrace (readby, tracedby),
   ptrace (read, trace) peer=swarm-default,
 
+  # On Ubuntu from Linux 6.17, the processes of `exec` and of health checks have this stacked label.
+  signal (send) peer=swarm-default//&unconfined,
+  ptrace (read, trace) peer=swarm-default//&unconfined,
+
   # In /proc, only the files of processes and the limits of shared memory are writable.
   deny /proc/* w,
   deny /proc/{[^0-9s/],s[^y/],sysv}*/** w,

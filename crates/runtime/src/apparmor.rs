@@ -92,3 +92,22 @@ async fn parse(action: &str) -> Result<(), LoadError> {
     };
     Err(LoadError::Parser(why))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_rule_for_own_processes_also_covers_their_stacked_label() {
+        let rules = Vec::from_iter(PROFILE.lines().filter(|line| line.contains("peer=")));
+        let of = |peer: &str| {
+            let suffix = format!("peer={peer},");
+            Vec::from_iter(rules.iter().filter_map(|rule| rule.strip_suffix(&suffix)))
+        };
+
+        let plain = of(DEFAULT);
+
+        assert_eq!(of(&format!("{DEFAULT}//&unconfined")), plain);
+        assert_eq!(rules.len(), 2 * plain.len(), "a rule names another peer");
+    }
+}
