@@ -105,9 +105,20 @@ pub(crate) async fn append(
         }
     };
     match written.or_present()? {
-        Some(()) => Ok(()),
+        Some(()) => sync_names(link).await,
         None => relabel(link, upload).await,
     }
+}
+
+/// Writes the names of new blobs to disk. containerd 1.6 syncs only their data.
+pub(crate) async fn sync_names(link: &Link) -> Result<(), Error> {
+    let Some(folder) = folder(link).await? else { return Ok(()) };
+    // As in `stream`, this process may not see the folder.
+    let Ok(blobs) = File::open(folder.join(BLOBS)).await else { return Ok(()) };
+    let waited = deadline(0);
+    let synced = tokio::time::timeout(waited, blobs.sync_all()).await;
+    let synced = synced.map_err(|_| Error::TimedOut { call: "write content", waited })?;
+    synced.map_err(Error::io("write a blob to disk"))
 }
 
 /// How long the write of so many bytes may take.

@@ -4,7 +4,7 @@
 //! all blobs are stored and all layers unpacked, the image record is created. The record then protects
 //! them, and the lease is deleted.
 //!
-//! - `store`: writes blobs, snapshots and records.
+//! - `store`: writes blobs, snapshots and records. `sync` writes the files of a snapshot to disk.
 //! - [`Runtime::load`]: loads images from an archive. A failed load removes its parts. If its future is
 //!   dropped, the lease expires later.
 //! - `by_digest`: loads the archive of a deployer.
@@ -37,6 +37,7 @@ mod remove;
 mod save;
 pub(crate) mod shared;
 mod store;
+mod sync;
 mod unused;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! Writes images to containerd: first the blobs, then the snapshots, then the image record.
 //!
-//! A lease protects all of them from garbage collection until the record exists.
+//! A lease protects all of them from garbage collection until the record exists. Each step is on disk
+//! before the next begins, so an image is whole or absent after a power cut.
 
 use std::fs::File;
 
@@ -14,8 +15,8 @@ use containerd_client::types::{Descriptor as Target, Mount};
 use swarm_types::image::NAMELESS;
 use tokio::io::AsyncRead;
 
-use super::DIGEST;
 use super::shared::Shared;
+use super::{DIGEST, sync};
 use crate::archive::{self, BadArchive, Blob, Bundle, Descriptor};
 use crate::container::IMAGE;
 use crate::content::{self, BlobFile, BlobWriter, Labels, Upload};
@@ -211,7 +212,8 @@ impl<'a> Store<'a> {
         };
         let stored = async {
             let prepared = self.link.prepare_snapshot(request).await?;
-            fill(prepared.mounts).await?;
+            fill(prepared.mounts.clone()).await?;
+            sync::layer(&prepared.mounts).await?;
             self.commit(&key, name).await
         };
         let stored = stored.await;

@@ -36,7 +36,7 @@ impl World {
         Self::of(Tenant::alone()).await.loaded().await
     }
 
-    async fn of(tenant: Tenant) -> Self {
+    pub(crate) async fn of(tenant: Tenant) -> Self {
         for name in ["spool", "registries"] {
             std::fs::create_dir(tenant.dir().join(name)).unwrap();
         }

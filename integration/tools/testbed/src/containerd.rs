@@ -99,6 +99,11 @@ impl Containerd {
     ///
     /// As [`Containerd::start`].
     pub fn reboot(&mut self) {
+        self.reboot_with(|| {});
+    }
+
+    /// As [`Containerd::reboot`]. Calls `boot` when nothing is mounted any longer, before the daemon starts.
+    pub fn reboot_with(&mut self, boot: impl FnOnce()) {
         let _ = self.child.kill();
         let _ = self.child.wait();
         self.end_shims(None);
@@ -107,6 +112,7 @@ impl Containerd {
             let path = self.dir.join(state);
             let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
         }
+        boot();
         self.child = spawn(&self.dir);
         self.await_socket();
     }

@@ -159,6 +159,8 @@ impl Store<'_> {
         let diff_ids = &found.config.rootfs.diff_ids;
         let Document { media_type, digest, bytes } = &found.document;
         let documents = async {
+            // The builder has written its blobs straight to containerd.
+            content::sync_names(&self.link).await?;
             let config = &found.manifest.config.digest;
             self.document(config, &found.config_bytes, &self.config_labels(diff_ids)).await?;
             if !found.indexes.is_empty() {
