@@ -16,6 +16,8 @@ pub(crate) const PAGE_PORT: u16 = 2378;
 pub(crate) const SOCKET: &str = "swarm.sock";
 /// File in the run directory with the memory limit that the daemon has set.
 pub(crate) const MEMORY_LIMIT: &str = "memory-limit";
+/// File in the run directory with the process limit that the daemon has set.
+pub(crate) const PIDS_LIMIT: &str = "pids-limit";
 /// Where clients and most stack files look for a Docker Engine.
 pub(crate) const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// Default path of the socket of Docker's API.

@@ -23,6 +23,7 @@
 //! - `volumes`: directories that outlive containers.
 //! - `stats`: CPU, memory and I/O of a container.
 //! - `memory`: the memory that containers leave to the host, and shortages of it.
+//! - `pids`: the process ids that containers leave to the host and to each other.
 //! - `disk_space`: the free space that all writers leave on the disk.
 //! - `events`: the stream of the node's events.
 //! - [`lease_watchdog`]: a process that kills tasks at the end of their leases.
@@ -52,6 +53,7 @@ mod locks;
 mod logs;
 mod memory;
 mod options;
+mod pids;
 mod pool;
 mod purge;
 mod reference;

@@ -102,6 +102,7 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     run.extend([
         SOCKET,
         crate::options::MEMORY_LIMIT,
+        crate::options::PIDS_LIMIT,
         sockets::DIR,
         sockets::HOLDER,
         lease_watchdog::DIR,

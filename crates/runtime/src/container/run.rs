@@ -154,6 +154,7 @@ impl Runtime {
                 return Err(Error::Unavailable { call: "create task" });
             }
         }
+        self.limit_pids(id);
         self.unmount_subpaths(id, &extension).await?;
         self.protect_tables(extension.volumes.iter().map(|it| it.name.clone()).collect()).await;
         if permitted.await.is_err() {

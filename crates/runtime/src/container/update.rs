@@ -41,6 +41,7 @@ impl Runtime {
                 let request =
                     UpdateTaskRequest { container_id, resources, ..UpdateTaskRequest::default() };
                 rpc("change limits", PROCESS_TIMEOUT, self.link.tasks().update(request)).await?;
+                self.limit_pids(id);
             }
             if let Some(extension) =
                 spec.linux_mut().as_mut().and_then(|linux| linux.resources_mut().as_mut())

@@ -128,6 +128,11 @@ impl Hierarchies {
         })
     }
 
+    /// The mount point of the controller that counts processes.
+    pub(crate) fn pids(&self) -> Option<&Path> {
+        self.legacy.get("pids").or(self.unified.as_ref()).map(PathBuf::as_path)
+    }
+
     /// The mount point of the memory controller, and whether it has version 2.
     pub(crate) fn memory(&self) -> Option<(&Path, bool)> {
         let legacy = self.legacy.get("memory").map(|root| (root.as_path(), false));

@@ -12,6 +12,7 @@ mod links;
 mod logs;
 mod mock;
 mod options;
+mod pids;
 mod power_cuts;
 mod pulls;
 mod registry;

@@ -26,6 +26,10 @@ def facts_of(service, container, report, run):
     binds = tuple(f"mount {it['target'].rstrip('/')}/" for it in volumes if it["type"] == "bind")
     named = tuple(f"mount {it['target'].rstrip('/')} " for it in volumes)
     facts = {fact for fact in facts if fact.startswith(named) or not fact.startswith(binds)}
+    # Swarm limits the processes of every container, and Docker only on request.
+    limits = service.get("deploy", {}).get("resources", {}).get("limits", {})
+    if (service.get("pids_limit") or limits.get("pids") or 0) <= 0:
+        facts = {fact for fact in facts if not re.match(r"file /sys/fs/cgroup/(pids/)?pids\.max ", fact)}
     facts |= from_outside(container, {it.get("published") for it in service.get("ports", [])}, run)
     if hostname := next((line.split()[1] for line in lines if line.startswith("hostname ")), None):
         facts = {re.sub(rf"^hosts \S+ (?=(.* )?{re.escape(hostname)}( |$))", "hosts OWN ", fact) for fact in facts}
