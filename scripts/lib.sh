@@ -15,7 +15,7 @@ BUILDER_ARCHIVE=${XDG_CACHE_HOME:-~/.cache}/swarm-tests/buildkit.tar
 export BUSYBOX=${BUSYBOX:-/bin/busybox}
 # The proxy's default image. Tests load a stand-in under this name.
 # shellcheck disable=SC2034 # not every script has routes
-PROXY_IMAGE=traefik:v3.7.13
+PROXY_IMAGE=traefik:v3.7.23
 # The programs of `need_server`. Those of the host come first.
 SERVERS=$TARGET/servers
 export PATH=$PATH:/usr/sbin:$SERVERS

@@ -2,7 +2,7 @@
 //!
 //! Raising a minimum here is all it takes to ship a security fix: the default image has that version as its tag.
 //!
-//! No digest is pinned, because the official images are rebuilt when their base gets a fix.
+//! Only a project's newest tags get fixes, also for their base image, so each release must raise both versions.
 
 use std::fmt;
 
@@ -17,13 +17,13 @@ pub struct Component {
     pub minimum: Version,
 }
 
-/// The proxy. Versions before 3.7.13 have a login bypass.
+/// The proxy.
 pub const TRAEFIK: Component =
-    Component { name: "Traefik", repository: "traefik", minimum: Version::new(3, 7, 13) };
+    Component { name: "Traefik", repository: "traefik", minimum: Version::new(3, 7, 23) };
 
-/// The builder.
+/// The builder. It is privileged, so a hole in it gives away the node.
 pub const BUILDKIT: Component =
-    Component { name: "BuildKit", repository: "moby/buildkit", minimum: Version::new(0, 32, 2) };
+    Component { name: "BuildKit", repository: "moby/buildkit", minimum: Version::new(0, 35, 2) };
 
 impl Component {
     /// The official image of a version.

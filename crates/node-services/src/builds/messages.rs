@@ -1,7 +1,7 @@
 //! The fields of BuildKit's protocol that the node reads or writes.
 //!
 //! Source: `control.proto`, `worker.proto`, `policy.proto` and `auth.proto` of BuildKit. The numbers are the same
-//! from version 0.13 to 0.32.
+//! from version 0.13 to 0.35.
 
 use std::collections::BTreeMap;
 

@@ -250,7 +250,8 @@ fn static_configuration() -> Vec<String> {
         // A request for a task on a dead node goes to another task after this time.
         ("SERVERSTRANSPORT_FORWARDINGTIMEOUTS_DIALTIMEOUT", &dial_timeout),
         ("GLOBAL_CHECKNEWVERSION", "false"),
-        ("LOG_LEVEL", "WARN"),
+        // From 3.7.22, each reload warns that TLS accepts clients without a post-quantum key exchange.
+        ("LOG_LEVEL", "ERROR"),
         ("LOG_NOCOLOR", "true"),
     ];
     settings.map(|(key, value)| format!("TRAEFIK_{key}={value}")).into()
