@@ -1,6 +1,6 @@
 # promtool test rules rules-test.yml
 rule_files: [rules.yml]
-evaluation_interval: 1m
+evaluation_interval: 15s
 
 tests:
   - name: two managers report one problem
@@ -48,3 +48,28 @@ tests:
       - expr: count(ALERTS{alertname=~"TaskOutOfMemory|NodeWithoutMetrics",alertstate="firing"})
         eval_time: 8m
         exp_samples: [{labels: '{}', value: 2}]
+
+  - name: a service and a node flap for 21 minutes, and another service has one short outage
+    interval: 15s
+    input_series:
+      - series: swarm_problem{instance="m1",kind="short_of_tasks",severity="fault",object="web"}
+        values: >-
+          1 1 1 stale _ _ _ 1 1 1 stale _ _ _ 1 1 1 stale _ _ _ 1 1 1 stale _ _ _
+          1 1 1 stale _ _ _ 1 1 1 stale _ _ _ 1 1 1 stale _ _ _ 1 1 1 stale _ _ _
+          1 1 1 stale _ _ _ 1 1 1 stale _ _ _ 1 1 1 stale _ _ _ 1 1 1 stale _ _ _
+      - series: swarm_problem{instance="m1",kind="short_of_tasks",severity="fault",object="db"}
+        values: 1 1 1 stale
+      - series: up{job="swarm",instance="w2"}
+        values: 0x11 1x11 0x11 1x11 0x11 1x11 0x11 1x80
+    promql_expr_test:
+      # The alerts fire without a break, and end afterwards.
+      - expr: count_over_time(ALERTS{alertname="Problem"}[15m:1m])
+        eval_time: 20m30s
+        exp_samples:
+          - labels: '{alertname="Problem",alertstate="firing",kind="short_of_tasks",severity="fault",object="web"}'
+            value: 15
+      - expr: sum(count_over_time(ALERTS{alertname="NodeWithoutMetrics"}[10m:1m]))
+        eval_time: 20m30s
+        exp_samples: [{labels: '{}', value: 10}]
+      - {expr: 'count_over_time(ALERTS{object="db"}[1h])', eval_time: 20m, exp_samples: []}
+      - {expr: ALERTS, eval_time: 33m, exp_samples: []}

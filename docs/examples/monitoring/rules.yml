@@ -3,12 +3,15 @@
 groups:
   - name: swarm
     rules:
-      - alert: Problem
+      - record: swarm:problem
         # A manager that is cut off reports no_quorum, although the other managers may have a leader.
         expr: >
           max by (kind, severity, stack, object) (swarm_problem{kind!="no_quorum"}
           or swarm_problem unless on () swarm_raft_quorum == 1)
-        for: 1m
+      # Unlike `for`, counting adds up the episodes of a problem that flaps. This one needs a minute in all.
+      - alert: Problem
+        expr: swarm:problem and count_over_time(swarm:problem[15m:15s]) > 4
+        keep_firing_for: 10m
         annotations:
           summary: '{{ $labels.object }} has the problem {{ $labels.kind }}'
           description: '`swarm doctor` says why, and what to do.'
@@ -19,8 +22,8 @@ groups:
           summary: Task {{ $labels.task }} ran out of memory
           description: Raise the memory limit of service {{ $labels.service }}, or find the leak.
       - alert: NodeWithoutMetrics
-        expr: up{job="swarm"} == 0
-        for: 5m
+        expr: up{job="swarm"} == 0 and count_over_time((up{job="swarm"} == 0)[30m:15s]) > 20
+        keep_firing_for: 10m
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.instance }} answers no request for metrics

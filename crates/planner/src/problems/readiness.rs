@@ -11,13 +11,16 @@ use super::wording::service_fault;
 
 /// Time for the members of a database to elect a primary.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// A task with this many changes of its readiness has lost it at least twice.
+const FLAPPING: u64 = 4;
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     let checked = view.services().filter(|it| it.spec.annotations.fields.readiness.is_some());
     checked.filter_map(|service| no_ready_task(view, observed, service)).collect()
 }
 
-/// A fault if all running tasks have failed their readiness check for [`ELECTION_TIMEOUT`].
+/// A fault if all running tasks have failed their readiness check for [`ELECTION_TIMEOUT`], or at once if
+/// that keeps happening.
 fn no_ready_task(view: &Snapshot, observed: &Observations, service: &Service) -> Option<Problem> {
     let tasks = || view.tasks_of_service(&service.id);
     let running =
@@ -34,7 +37,9 @@ fn no_ready_task(view: &Snapshot, observed: &Observations, service: &Service) ->
     for task in tasks() {
         since = since.max(last_ready_at(task));
     }
-    if observed.now.since(since) < ELECTION_TIMEOUT {
+    // Short outages must be listed, so that alerts can add them up.
+    let is_flapping = running().any(|task| task.status.readiness.transitions >= FLAPPING);
+    if !is_flapping && observed.now.since(since) < ELECTION_TIMEOUT {
         return None;
     }
     let name = &service.spec.annotations.name;

@@ -64,6 +64,19 @@ fn service_without_a_ready_task_is_a_problem_after_a_minute() {
 }
 
 #[test]
+fn service_that_loses_its_ready_task_again_is_a_problem_at_once() {
+    let (mut world, _, primary) = database();
+
+    let listed = [45, 65, 45, 65].map(|seconds: u32| {
+        flip(&mut world, primary);
+        world.pass(seconds * SECOND);
+        world.problems().iter().any(|it| it.kind == ProblemKind::NotReady)
+    });
+
+    assert_eq!(listed, [false, false, true, false]);
+}
+
+#[test]
 fn report_from_before_the_node_was_down_does_not_make_a_task_ready() {
     let (mut world, _, primary) = database();
     let before = world.task(primary);

@@ -5,6 +5,9 @@
 //! Alertmanager, a message waits for [`GROUP_WAIT`], and minor changes of an open incident for [`GROUP_INTERVAL`].
 //! Nothing is repeated.
 //!
+//! A problem that returns after it would have been over is flapping. Its episodes add up, and it must stay away
+//! for longer than it did between them.
+//!
 //! Causes are guesses, so they never silence a problem. They order a message, and let the incidents of a dead
 //! node and of its stacks begin in one.
 //!
@@ -21,6 +24,10 @@ use swarm_types::problem::{Incident, Problem, ProblemKind, Severity};
 const GROUP_WAIT: Duration = Duration::from_secs(60);
 /// Replaces [`GROUP_WAIT`] for another warning in an open incident, and for an end while the incident has a fault.
 const GROUP_INTERVAL: Duration = Duration::from_secs(300);
+/// A problem that returns within this time continues its streak.
+const FLAP_MEMORY: Duration = Duration::from_secs(15 * 60);
+/// From this many episodes, their durations add up. Two can be a coincidence.
+const FLAP_EPISODES: u32 = 3;
 /// Maximum number of characters of a problem's text that are quoted when it is resolved.
 const MAX_SENT_TEXT: usize = 200;
 /// A line of the message after which [`Alert::sent`] is full of faults.
@@ -41,9 +48,59 @@ pub(super) struct Sightings {
 #[derive(Debug)]
 struct Streak {
     problem: Problem,
-    /// How long it was listed in all. Gaps shorter than [`GROUP_WAIT`] don't reset it, so flapping adds up.
+    /// How long it was listed in its last episode. Only a gap of more than [`GROUP_WAIT`] ends an episode.
     lasted: Duration,
+    /// How long it was listed in earlier episodes.
+    lasted_before: Duration,
+    episodes: u32,
+    /// The longest gap between two episodes.
+    longest_gap: Duration,
     seen_at: Duration,
+}
+
+impl Streak {
+    fn new(problem: &Problem, now: Duration) -> Self {
+        Self {
+            problem: problem.clone(),
+            lasted: Duration::ZERO,
+            lasted_before: Duration::ZERO,
+            episodes: 1,
+            longest_gap: Duration::ZERO,
+            seen_at: now,
+        }
+    }
+
+    /// Records a sighting. The previous look at the problems was at `looked_at`.
+    fn extend(&mut self, problem: &Problem, looked_at: Duration, now: Duration) {
+        let gap = now - self.seen_at;
+        if self.seen_at == looked_at {
+            self.lasted += gap;
+        } else if gap > GROUP_WAIT {
+            // A single sighting also stands for the time between two looks.
+            self.lasted_before += self.lasted.max(now - looked_at);
+            self.lasted = Duration::ZERO;
+            self.episodes = self.episodes.saturating_add(1);
+            self.longest_gap = self.longest_gap.max(gap);
+        }
+        self.problem = problem.clone();
+        self.seen_at = now;
+    }
+
+    fn has_lasted(&self, wait: Duration) -> bool {
+        if self.episodes >= FLAP_EPISODES {
+            return self.lasted_before + self.lasted >= wait;
+        }
+        self.lasted >= wait
+    }
+
+    /// Until when the problem counts as present, because it is expected to return.
+    fn held_until(&self) -> Duration {
+        // After a long episode, it is no longer flapping.
+        if self.episodes == 1 || self.lasted >= FLAP_MEMORY {
+            return self.seen_at;
+        }
+        self.seen_at + (2 * self.longest_gap).max(GROUP_INTERVAL) - GROUP_WAIT
+    }
 }
 
 /// The next step for a receiver.
@@ -64,15 +121,13 @@ impl Sightings {
             let fault = is_for_all(problem).then_some(Severity::Fault);
             for severity in fault.into_iter().chain([Severity::Warning]) {
                 let id = (problem.key.clone(), severity);
-                let lasted = match self.streaks.get(&id) {
-                    Some(last) if last.seen_at == self.now => last.lasted + (now - self.now),
-                    Some(last) if now <= last.seen_at + GROUP_WAIT => last.lasted,
-                    _ => Duration::ZERO,
-                };
-                self.streaks.insert(id, Streak { problem: problem.clone(), lasted, seen_at: now });
+                self.streaks
+                    .entry(id)
+                    .and_modify(|streak| streak.extend(problem, self.now, now))
+                    .or_insert_with(|| Streak::new(problem, now));
             }
         }
-        self.streaks.retain(|_, streak| now < streak.seen_at + GROUP_INTERVAL);
+        self.streaks.retain(|_, streak| now < streak.seen_at + FLAP_MEMORY);
         self.present = problems;
         self.now = now;
     }
@@ -103,7 +158,7 @@ impl Sightings {
         let is_due = |problem: &Problem| {
             let can_wait = !is_failure(problem) && open.contains(&incident_of(problem));
             let wait = if can_wait { GROUP_INTERVAL } else { GROUP_WAIT };
-            self.streak(&problem.key, problem.severity).is_some_and(|it| it.lasted >= wait)
+            self.streak(&problem.key, problem.severity).is_some_and(|it| it.has_lasted(wait))
         };
         let mut news = self.news(sent, faults_only);
         news.retain(|problem| room(sent, problem.severity) > 0);
@@ -181,12 +236,12 @@ impl Sightings {
 
     /// How long the problem is known not to have had that severity. Nobody can tell while its node is down.
     fn absence(&self, key: &str, severity: Severity) -> Duration {
-        let seen_at = self.streak(key, severity).map_or(Duration::ZERO, |streak| streak.seen_at);
-        if seen_at == self.now {
+        let held_until = self.streak(key, severity).map_or(Duration::ZERO, Streak::held_until);
+        if held_until >= self.now {
             return Duration::ZERO;
         }
         let hiding = self.streaks.values().filter(|streak| streak.problem.hides(key));
-        self.now - hiding.map(|streak| streak.seen_at).fold(seen_at, Ord::max)
+        self.now - hiding.map(|streak| streak.seen_at).fold(held_until, Ord::max)
     }
 }
 

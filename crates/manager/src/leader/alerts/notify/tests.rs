@@ -46,6 +46,8 @@ struct Replay {
     election: u64,
     /// When the receiver takes no message.
     outage: Range<u64>,
+    /// How many seconds the replay continues after [`END`].
+    overtime: u64,
 }
 
 impl Replay {
@@ -54,7 +56,7 @@ impl Replay {
         let mut sightings = Sightings::default();
         let mut sent = Vec::new();
         let mut all = Vec::new();
-        for second in (0..END).step_by(5) {
+        for second in (0..END + self.overtime).step_by(5) {
             if second == self.election {
                 sightings = Sightings::default();
             }
@@ -123,6 +125,40 @@ fn flapping_problem_is_sent_and_resolved_once() {
         (&flapping, &["110 FAULT: a", "810 RESOLVED: a"]),
         (&[("a", 0..40), ("a", 200..240)], &[]),
     ]);
+}
+
+/// Eight episodes of a problem.
+fn cycles(key: &'static str, down: u64, period: u64) -> Vec<Listed> {
+    (0..8).map(|round| (key, period * round..period * round + down)).collect()
+}
+
+#[test]
+fn short_episodes_add_up_to_one_alert_that_ends_after_the_last() {
+    Replay { overtime: 7200, ..Replay::default() }.check(&[
+        (&cycles("a", 45, 110), &["220 FAULT: a", "1110 RESOLVED: a"]),
+        (&cycles("a?", 45, 110), &["220 WARNING: a", "1110 RESOLVED: a"]),
+        (&cycles("a", 15, 90), &["450 FAULT: a", "940 RESOLVED: a"]),
+        (&cycles("a", 30, 300), &["610 FAULT: a", "2675 RESOLVED: a"]),
+        (&cycles("a", 55, 840), &["1680 FAULT: a", "6830 RESOLVED: a"]),
+        // These are unrelated blips.
+        (&cycles("a", 45, 1000), &[]),
+        (&[("a", 0..10), ("a", 100..110), ("a", 200..210)], &[]),
+    ]);
+}
+
+#[test]
+fn problem_that_returns_after_its_end_is_sent_only_once_more() {
+    let expected = ["60 FAULT: a", "145 RESOLVED: a", "260 FAULT: a", "1785 RESOLVED: a"];
+
+    Replay { overtime: 7200, ..Replay::default() }.check(&[(&cycles("a", 90, 200), &expected)]);
+}
+
+#[test]
+fn fault_that_alternates_with_its_warning_is_sent_once() {
+    let warnings = (0..8).map(|round| ("a?", 110 * round + 45..110 * (round + 1)));
+    let listed = Vec::from_iter(cycles("a", 45, 110).into_iter().chain(warnings));
+
+    Replay::default().check(&[(&listed, &["60 WARNING: a", "220 FAULT: a", "1110 RESOLVED: a"])]);
 }
 
 /// The planner lists less than this while the commands take their normal time.
