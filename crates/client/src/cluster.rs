@@ -45,8 +45,6 @@ pub struct ClusterSettings {
     pub data_path_port: u32,
     /// The cluster's own backups; `None` without a backup repository.
     pub backup: Option<v1::ClusterBackupView>,
-    /// How far the cluster's clock is ahead of the wall clock of the manager that answered.
-    pub clock_ahead: std::time::Duration,
 }
 
 impl Client {
@@ -231,6 +229,5 @@ fn read(cluster: v1::ClusterView) -> Result<ClusterSettings, DecodeError> {
         subnet_size: cluster.subnet_size,
         data_path_port: cluster.data_path_port,
         backup: cluster.backup,
-        clock_ahead: std::time::Duration::from_millis(cluster.clock_ahead_ms),
     })
 }

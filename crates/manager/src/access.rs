@@ -207,9 +207,8 @@ fn not_removed(certificate: Certificate, snapshot: &Snapshot) -> Result<Certific
     let Some(cluster) = snapshot.cluster() else { return Ok(certificate) };
     let known = snapshot.node(&identity.node);
     let is_removed = cluster.removed_nodes.iter().any(|it| it.node == identity.node);
-    let is_revoked = known
-        .and_then(|node| node.revoked_at)
-        .is_some_and(|at| certificate.signed_at() <= at.latest_wall());
+    let is_revoked =
+        known.and_then(|node| node.revoked_at).is_some_and(|at| certificate.signed_at() <= at);
     if is_removed || is_revoked || cluster.id != identity.cluster {
         return match judge(&certificate, snapshot)? {
             // The authority signs the key of a manager before the state contains it.

@@ -77,9 +77,9 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         families.extend(jobs::families(snapshot.services().map(AsRef::as_ref), now.wall(ahead)));
         families.push(gauge(
             "swarm_cluster_clock_ahead_seconds",
-            "How far the clock of the cluster is ahead of this manager's wall clock.",
+            "How far the clock of the cluster is ahead of this manager's wall clock; negative if it is behind.",
             [],
-            [([], ahead.as_secs_f64())],
+            [([], ahead.lead().as_secs_f64() - ahead.lag().as_secs_f64())],
         ));
         families.extend(volumes::families(snapshot.volumes().map(AsRef::as_ref), now));
         let histories = history_statuses(&snapshot, now.wall(ahead));

@@ -18,7 +18,9 @@ use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::job::JobStatus;
 use swarm_types::spec::node::Availability;
 use swarm_types::text::with_causes;
-use swarm_types::{Change, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Timestamp};
+use swarm_types::{
+    Change, ClockOffset, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Timestamp,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
@@ -203,13 +205,10 @@ pub(crate) fn restored_cluster(
     }));
     changes.extend(moved_repository(&state.snapshot(), &settings.repository));
     let group = Arc::new(Group { request: ids.draw(), expect: Vec::new(), changes });
-    let entry = Entry {
-        level: LEVEL,
-        at: ClusterTime::from_wall(now),
-        groups: vec![group],
-        check: None,
-        clock_ahead: Default::default(),
-    };
+    // The cluster's clock continues with its offset, so the time since the backup counts.
+    let at = ClusterTime::ahead_of(now, before.clock_ahead()).max(before.at());
+    let clock_ahead = ClockOffset::between(at, now);
+    let entry = Entry { level: LEVEL, at, groups: vec![group], check: None, clock_ahead };
     let applied = state.apply(state.snapshot().applied() + 1, &entry);
     let applied = applied.map_err(|error| refused(&error))?;
     applied.results.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| refused(&error))?;

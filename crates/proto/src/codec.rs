@@ -12,20 +12,26 @@ type Decoded<T> = Result<T, DecodeError>;
 /// Implements both conversions between a type and the message of the same name.
 ///
 /// Fields are given as `name: form`; those with another name on the wire follow after `as`, as
-/// `wire_name = name: form`.
+/// `wire_name = name: form`. A clock offset that has one wire field for each direction comes last, as
+/// `offset { ahead - behind = name }`.
 macro_rules! mirror {
     ($ours:ident { $($name:ident: $form:ident),* $(,)? }
-        $(as { $($wire:ident = $field:ident: $other:ident),* $(,)? })?) => {
+        $(as { $($wire:ident = $field:ident: $other:ident),* $(,)? })?
+        $(offset { $ahead:ident - $behind:ident = $offset:ident })?) => {
         mirror!($ours => $crate::v1::$ours { $($name: $form),* }
-            $(as { $($wire = $field: $other),* })?);
+            $(as { $($wire = $field: $other),* })?
+            $(offset { $ahead - $behind = $offset })?);
     };
     ($ours:ident => $message:path { $($name:ident: $form:ident),* $(,)? }
-        $(as { $($wire:ident = $field:ident: $other:ident),* $(,)? })?) => {
+        $(as { $($wire:ident = $field:ident: $other:ident),* $(,)? })?
+        $(offset { $ahead:ident - $behind:ident = $offset:ident })?) => {
         impl From<&$ours> for $message {
             fn from(it: &$ours) -> Self {
                 Self {
                     $($name: $crate::codec::$form::enc(&it.$name),)*
                     $($($wire: $crate::codec::$other::enc(&it.$field),)*)?
+                    $($ahead: $crate::codec::span::enc(&it.$offset.lead()),
+                    $behind: $crate::codec::span::enc(&it.$offset.lag()),)?
                 }
             }
         }
@@ -36,6 +42,7 @@ macro_rules! mirror {
                 Ok(Self {
                     $($name: $crate::codec::$form::dec(it.$name, stringify!($name))?,)*
                     $($($field: $crate::codec::$other::dec(it.$wire, stringify!($wire))?,)*)?
+                    $($offset: $crate::codec::offset::join(it.$ahead, it.$behind),)?
                 })
             }
         }
@@ -414,6 +421,26 @@ pub(crate) mod span {
 
     pub(crate) fn dec(it: u64, _: &str) -> Decoded<Duration> {
         Ok(Duration::from_nanos(it))
+    }
+}
+
+/// An offset between the cluster's clock and the wall clock.
+pub(crate) mod offset {
+    use swarm_types::ClockOffset;
+
+    use super::Decoded;
+
+    pub(crate) fn enc(it: &ClockOffset) -> i64 {
+        it.0
+    }
+
+    pub(crate) fn dec(it: i64, _: &str) -> Decoded<ClockOffset> {
+        Ok(ClockOffset(it))
+    }
+
+    /// Reads an offset that has one field for each direction, because level 2 knows only the first.
+    pub(crate) fn join(ahead: u64, behind: u64) -> ClockOffset {
+        ClockOffset(0_i64.saturating_add_unsigned(ahead).saturating_sub_unsigned(behind))
     }
 }
 

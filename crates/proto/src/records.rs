@@ -12,7 +12,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, key_len, message, skip_field};
 use swarm_types::{Entry, Group, HashCheck, LEVEL, Object, Record, SnapshotHeader, known_level};
 
-use crate::codec::{hash, maybe, mirror, need, span, time};
+use crate::codec::{hash, maybe, mirror, need, offset, span, time};
 use crate::error::Why;
 use crate::levels::is_known;
 use crate::shared::{TemplateReader, TemplateWriter};
@@ -31,7 +31,8 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     let head = v1::Entry {
         level: entry.level,
         at_ns: time::enc(&entry.at),
-        clock_ahead_ns: span::enc(&entry.clock_ahead),
+        clock_ahead_ns: span::enc(&entry.clock_ahead.lead()),
+        clock_behind_ns: span::enc(&entry.clock_ahead.lag()),
         groups: Vec::new(),
         check: maybe::enc(&entry.check),
     };
@@ -67,7 +68,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     Ok(Entry {
         level: head.level,
         at: time::dec(head.at_ns, "at_ns")?,
-        clock_ahead: span::dec(head.clock_ahead_ns, "clock_ahead_ns")?,
+        clock_ahead: offset::join(head.clock_ahead_ns, head.clock_behind_ns),
         groups,
         check: maybe::dec(head.check, "check")?,
     })
@@ -138,6 +139,7 @@ impl RecordEncoder {
                 level: self.level.unwrap_or(LEVEL),
                 applied: header.applied,
                 at_ns: time::enc(&header.at),
+                clock_ahead_ns: offset::enc(&header.clock_ahead),
                 hash: hash::enc(&header.hash),
             }),
             Record::Object(Object::Task(task)) => {
@@ -334,6 +336,7 @@ fn read_header(header: v1::SnapshotHeader) -> Result<SnapshotHeader, DecodeError
     Ok(SnapshotHeader {
         applied: header.applied,
         at: time::dec(header.at_ns, "at_ns")?,
+        clock_ahead: offset::dec(header.clock_ahead_ns, "clock_ahead_ns")?,
         hash: hash::dec(header.hash, "hash")?,
     })
 }

@@ -133,12 +133,11 @@ impl Raft {
         self.clock().now
     }
 
-    /// As [`Self::now`], and how far that time is ahead of this host's wall clock. The two differ if a
-    /// leader's clock has been ahead.
+    /// As [`Self::now`], and how far that time is ahead of this host's wall clock. The two differ once a
+    /// wall clock has been set.
     #[must_use]
     pub fn clock(&self) -> ClockReading {
-        let (now, ahead) = self.0.publisher.now_and_ahead();
-        ClockReading { now, ahead }
+        self.0.publisher.clock().read(&self.snapshot())
     }
 
     /// The state with the entries that this member has applied, and all later changes.

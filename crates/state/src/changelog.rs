@@ -249,7 +249,9 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 container.pull.registry_auth = Sensitive::default();
             }
             let service = Service::new(it.id, spec);
-            Object::Service(Service { meta: it.meta, run_state: it.run_state, ..service }.into())
+            Object::Service(
+                Service { meta: it.meta.clone(), run_state: it.run_state, ..service }.into(),
+            )
         }
         Object::Secret(it) => {
             let mut secret = Secret::clone(it);

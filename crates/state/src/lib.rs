@@ -15,7 +15,6 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use std::time::Duration;
 //!
 //! use swarm_state::State;
 //! use swarm_types::spec::service::{ServiceMode, ServiceSpec};
@@ -32,7 +31,7 @@
 //! fn entry(expect: Vec<Expect>, change: Change) -> Entry {
 //!     let group = Group { request: IdSource::system().draw(), expect, changes: vec![change] };
 //!     let groups = vec![Arc::new(group)];
-//!     Entry { level: LEVEL, at: ClusterTime(0), clock_ahead: Duration::ZERO, groups, check: None }
+//!     Entry { level: LEVEL, at: ClusterTime(0), clock_ahead: Default::default(), groups, check: None }
 //! }
 //!
 //! let mut state = State::new();

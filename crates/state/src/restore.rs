@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use swarm_types::{
-    Cluster, ClusterTime, Object, ObjectId, Record, Refusal, RememberedRequest, RequestId,
-    SnapshotHeader, Task, TaskId, Template, known_level,
+    ClockReading, Cluster, ClusterTime, Object, ObjectId, Record, Refusal, RememberedRequest,
+    RequestId, SnapshotHeader, Task, TaskId, Template, known_level,
 };
 
 use crate::apply::{Txn, exists};
@@ -77,7 +77,12 @@ impl State {
         let Some(Record::Header(header)) = records.next() else {
             return Err(RestoreError::NoHeader);
         };
-        let mut state = Self { applied: header.applied, at: header.at, ..Self::default() };
+        let mut state = Self {
+            applied: header.applied,
+            at: header.at,
+            clock_ahead: header.clock_ahead,
+            ..Self::default()
+        };
         let mut newest = ClusterTime::default();
         let mut last = 0;
         let mut side = SideTables::default();
@@ -138,7 +143,8 @@ impl State {
         &mut self,
         change: impl FnOnce(&mut Txn) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let mut txn = Txn::new(self.tables.clone(), self.applied + 1, self.at, known_level());
+        let clock = ClockReading { now: self.at, ahead: self.clock_ahead };
+        let mut txn = Txn::new(self.tables.clone(), self.applied + 1, clock, known_level());
         change(&mut txn)?;
         let Txn { mut tables, events, index, .. } = txn;
         tables.account(&events);

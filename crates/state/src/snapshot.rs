@@ -13,10 +13,10 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::verdict::VerdictRule;
 use swarm_types::{
-    Certificate, CertificateId, Change, Cluster, ClusterTime, Config, ConfigId, Deployment,
-    DeploymentId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession, Record,
-    Refusal, RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader,
-    Task, TaskId, Template, User, UserId, Volume, VolumeId, known_level,
+    Certificate, CertificateId, Change, ClockOffset, ClockReading, Cluster, ClusterTime, Config,
+    ConfigId, Deployment, DeploymentId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin,
+    PageSession, Record, Refusal, RememberedRequest, RequestId, Secret, SecretId, Service,
+    ServiceId, SnapshotHeader, Task, TaskId, Template, User, UserId, Volume, VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -46,6 +46,7 @@ pub(crate) struct View {
     pub(crate) requests: Requests,
     pub(crate) applied: u64,
     pub(crate) at: ClusterTime,
+    pub(crate) clock_ahead: ClockOffset,
 }
 
 /// The hash of the whole state: objects, templates, changelog, requests and clock.
@@ -89,10 +90,17 @@ impl Snapshot {
     /// A state to which a simulation can apply entries, in O(1). The replicated state does not see them.
     #[must_use]
     pub fn fork(&self) -> crate::State {
-        let View { tables, requests, applied, at } = &*self.0;
+        let View { tables, requests, applied, at, clock_ahead } = &*self.0;
         let tables = tables.clone();
         let requests = requests.clone();
-        crate::State { tables, requests, applied: *applied, at: *at, checks: Vec::new() }
+        crate::State {
+            tables,
+            requests,
+            applied: *applied,
+            at: *at,
+            clock_ahead: *clock_ahead,
+            checks: Vec::new(),
+        }
     }
 
     pub(crate) fn new(view: View) -> Self {
@@ -113,6 +121,13 @@ impl Snapshot {
     #[must_use]
     pub fn at(&self) -> ClusterTime {
         self.0.at
+    }
+
+    /// How far the cluster's clock was ahead of the leader's wall clock at the last entry. The leader writes an
+    /// entry when that changes.
+    #[must_use]
+    pub fn clock_ahead(&self) -> ClockOffset {
+        self.0.clock_ahead
     }
 
     /// Hash of objects, templates, changelog, remembered requests and clock. Replicas that applied the
@@ -218,9 +233,17 @@ impl Snapshot {
     pub fn effects(&self, changes: &[Change]) -> Result<(Self, Vec<Event>), Refusal> {
         let applied = self.applied() + 1;
         let at = self.at();
-        let mut txn = Txn::new(self.0.tables.clone(), applied, at, self.level());
+        let clock_ahead = self.clock_ahead();
+        let clock = ClockReading { now: at, ahead: clock_ahead };
+        let mut txn = Txn::new(self.0.tables.clone(), applied, clock, self.level());
         apply::changes(&mut txn, changes)?;
-        let after = View { tables: txn.tables, requests: self.0.requests.clone(), applied, at };
+        let after = View {
+            tables: txn.tables,
+            requests: self.0.requests.clone(),
+            applied,
+            at,
+            clock_ahead,
+        };
         Ok((Self::new(after), txn.events))
     }
 
@@ -386,7 +409,12 @@ impl Snapshot {
     /// lazily; objects are shared, not copied.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let Self(view) = self;
-        let header = SnapshotHeader { applied: view.applied, at: view.at, hash: self.hash() };
+        let header = SnapshotHeader {
+            applied: view.applied,
+            at: view.at,
+            clock_ahead: view.clock_ahead,
+            hash: self.hash(),
+        };
         let requests = view.requests.iter().map(|it| Record::Request(it.clone()));
         let objects = self.objects().map(Record::Object).chain(view.tables.side.records());
         let changelog = view.tables.changelog.iter().map(|it| Record::PastChange((**it).clone()));

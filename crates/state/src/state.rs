@@ -8,7 +8,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use swarm_types::{ClusterTime, Entry, Group, HashCheck, Refusal, known_level};
+use swarm_types::{
+    ClockOffset, ClockReading, ClusterTime, ELAPSED_TIME_LEVEL, Entry, Group, HashCheck, Refusal,
+    known_level,
+};
 
 use crate::apply::{self, Txn};
 use crate::changelog;
@@ -33,6 +36,7 @@ pub struct State {
     pub(crate) requests: Requests,
     pub(crate) applied: u64,
     pub(crate) at: ClusterTime,
+    pub(crate) clock_ahead: ClockOffset,
     /// Newest last.
     pub(crate) checks: Vec<HashCheck>,
 }
@@ -127,6 +131,10 @@ impl State {
         self.requests = requests;
         self.applied = index;
         self.at = at;
+        // Snapshots of a lower level have no field for it.
+        if entry.level >= ELAPSED_TIME_LEVEL {
+            self.clock_ahead = entry.clock_ahead;
+        }
         if passed {
             self.keep_hash();
         }
@@ -141,6 +149,7 @@ impl State {
             requests: self.requests.clone(),
             applied: self.applied,
             at: self.at,
+            clock_ahead: self.clock_ahead,
         })
     }
 
@@ -183,13 +192,13 @@ impl State {
 
     /// Applies the groups of an entry to a copy of the state.
     fn pass(&self, index: u64, at: ClusterTime, entry: &Entry, savepoints: Savepoints) -> Pass {
+        let clock = ClockReading { now: at, ahead: entry.clock_ahead };
         let mut pass = Pass {
-            txn: Txn::new(self.tables.clone(), index, at, entry.level),
+            txn: Txn::new(self.tables.clone(), index, clock, entry.level),
             requests: self.requests.clone(),
             results: Vec::with_capacity(entry.groups.len()),
             spoiled: false,
         };
-        pass.txn.wall = at.wall(entry.clock_ahead);
         for group in &entry.groups {
             pass.group(group, savepoints, apply::group);
             if pass.spoiled {

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use crate::fault::{NodeFault, TaskFault};
 use crate::object::alert::{Alert, Delivery, SentProblem};
@@ -40,9 +39,9 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
-    CertificateId, ClusterTime, ConfigId, DeploymentId, NetworkId, NodeId, ObjectId, OperationId,
-    Origin, Reason, RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp,
-    UserId, VolumeId,
+    CertificateId, ClockOffset, ClusterTime, ConfigId, DeploymentId, NetworkId, NodeId, ObjectId,
+    OperationId, Origin, Reason, RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState,
+    Timestamp, UserId, VolumeId,
 };
 
 /// One entry of the log.
@@ -56,8 +55,9 @@ pub struct Entry {
     pub level: u32,
     /// The cluster's clock on the proposer. It never goes back, so it orders changes.
     pub at: ClusterTime,
-    /// How far `at` is ahead of the proposer's wall clock, which users see and schedules follow.
-    pub clock_ahead: Duration,
+    /// How far `at` is ahead of the proposer's wall clock, which users see and schedules follow. It can
+    /// be negative from [`ELAPSED_TIME_LEVEL`].
+    pub clock_ahead: ClockOffset,
     /// Applied in order, each on the result of those before it.
     pub groups: Vec<Arc<Group>>,
     /// State hash the proposer had after an earlier entry; a replica that differs halts.
@@ -67,6 +67,10 @@ pub struct Entry {
 /// The level this version writes and understands. Level 1 was never released. Tests use it to
 /// simulate an older version.
 pub const LEVEL: u32 = 3;
+
+/// The first level at which the cluster's clock can be behind the wall clock. At a lower level, it has to follow
+/// each step forward.
+pub const ELAPSED_TIME_LEVEL: u32 = 3;
 
 static KNOWN: AtomicU32 = AtomicU32::new(LEVEL);
 

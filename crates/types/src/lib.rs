@@ -107,8 +107,9 @@ pub mod volume_names;
 pub mod volume_policy;
 
 pub use change::{
-    AbortReason, AssignTask, Change, CreateTask, Entry, Expect, Expected, Group, HashCheck, LEVEL,
-    NewTemplate, ObserveTask, OpenSession, Refusal, act_as_level, known_level,
+    AbortReason, AssignTask, Change, CreateTask, ELAPSED_TIME_LEVEL, Entry, Expect, Expected,
+    Group, HashCheck, LEVEL, NewTemplate, ObserveTask, OpenSession, Refusal, act_as_level,
+    known_level,
 };
 pub use id::{
     CertificateId, ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId,
@@ -137,5 +138,5 @@ pub use sensitive::Sensitive;
 pub use spec::task::ContainerRef;
 pub use start_failure::StartFailure;
 pub use task_state::TaskState;
-pub use time::{ClockReading, ClusterTime, Timestamp};
+pub use time::{ClockOffset, ClockReading, ClusterTime, Timestamp};
 pub use validate::{Invalid, Validated, validate};

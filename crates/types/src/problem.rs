@@ -194,7 +194,7 @@ kinds! {
     NodeCertificate "node_certificate" Node,
     /// The root certificate of the nodes expires.
     RootCertificate "root_certificate" Cluster,
-    /// The cluster's clock is ahead of the wall clock.
+    /// The cluster's clock is ahead of the wall clock. Only managers of level 2 report it.
     Clock "clock" Cluster,
     /// The cluster is a drill.
     Drill "drill" Cluster,

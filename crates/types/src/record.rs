@@ -4,7 +4,7 @@ use crate::object::alert::Alert;
 use crate::object::cluster::ClusterBackupStatus;
 use crate::object::folder::FolderTie;
 use crate::rehearsal::Rehearsal;
-use crate::{AbortReason, ClusterTime, Object, PageSession, PastChange, RequestId};
+use crate::{AbortReason, ClockOffset, ClusterTime, Object, PageSession, PastChange, RequestId};
 
 /// One record of a snapshot. The header comes first. Objects come in any order, alerts by name,
 /// and sessions, requests and past changes in the order they were applied in.
@@ -37,6 +37,8 @@ pub struct SnapshotHeader {
     pub applied: u64,
     /// The clamped clock of the state: the largest `Entry.at` seen.
     pub at: ClusterTime,
+    /// How far `at` was ahead of the leader's wall clock. The hash doesn't cover it.
+    pub clock_ahead: ClockOffset,
     /// The state hash there.
     pub hash: [u8; 32],
 }

@@ -92,6 +92,8 @@ pub(crate) struct Life {
     /// True once the lease has run out.
     disconnected: bool,
     retry: Retry,
+    /// When this runner last changed the time of the status.
+    entered_at: Option<Instant>,
 }
 
 impl<E: Executor> Runner<E> {
@@ -565,6 +567,9 @@ impl<E: Executor> Runner<E> {
             self.store.keep(change).await?;
         }
         self.reporter.observe(self.task, status.clone());
+        if status.at != self.status.at {
+            self.life.entered_at = Some(Instant::now());
+        }
         self.status = status;
         Ok(())
     }
@@ -584,7 +589,9 @@ impl<E: Executor> Runner<E> {
 
     /// Time since the last state change, which was the start of the process.
     fn age(&self) -> Age {
-        Age::of(Timestamp::now().since(self.status.at))
+        // Only the wall clock knows about a change from before the daemon's start.
+        let by_wall_clock = || Timestamp::now().since(self.status.at);
+        Age::of(self.life.entered_at.map_or_else(by_wall_clock, |at| at.elapsed()))
     }
 
     fn container(&self, pid: Pid) -> ContainerStatus {

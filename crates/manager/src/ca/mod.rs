@@ -190,7 +190,7 @@ fn chain(
     Ok(chain + cross_signed + &authority.cross_signed)
 }
 
-/// The time in a new certificate. It is later than the last change of the node.
+/// The time in a new certificate. It is later than the node's last revocation.
 ///
 /// A replica that has applied a demotion but not the promotion after it compares this time with the
 /// demotion. The time of the demotion comes from the cluster's clock, which may be ahead of this
@@ -198,8 +198,8 @@ fn chain(
 fn signing_time(node: &Node) -> Timestamp {
     let now = Timestamp::now();
     // Certificates have a resolution of one second.
-    let changed = node.meta.updated_at.latest_wall().after(Duration::from_secs(1));
-    now.max(changed.min(now.after(Cluster::CERT_BACKDATE / 2)))
+    let revoked = node.revoked_at.unwrap_or_default().after(Duration::from_secs(1));
+    now.max(revoked.min(now.after(Cluster::CERT_BACKDATE / 2)))
 }
 
 fn unsigned(error: &CaError) -> Status {

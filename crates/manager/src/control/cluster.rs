@@ -133,7 +133,7 @@ impl Control {
 fn cluster_view(snapshot: &Snapshot, clock: ClockReading) -> Result<v1::ClusterView, Status> {
     let cluster = cluster(snapshot)?;
     let tls = wanted_tls_info(&cluster.root_ca).ok().as_ref().map(Into::into);
-    let clock_ahead_ms = u64::try_from(clock.ahead.as_millis()).unwrap_or(u64::MAX);
+    let clock_ahead_ms = u64::try_from(clock.ahead.lead().as_millis()).unwrap_or(u64::MAX);
     Ok(v1::ClusterView {
         tls,
         clock_ahead_ms,

@@ -176,7 +176,9 @@ impl Control {
                 expect.push(Expect { object: ObjectId::Node(id), what });
             }
         }
-        let refuse_until = refused_until(&snapshot, id, self.core.raft.now().latest_wall());
+        let clock = self.core.raft.clock();
+        // The node's certificate may be from before the wall clock was set back.
+        let refuse_until = refused_until(&snapshot, id, clock.wall().after(clock.ahead.lead()));
         self.change(request, expect, Change::RemoveNode { node: id, refuse_until }).await?;
         Ok(v1::RemoveNodeResponse { warnings })
     }

@@ -19,7 +19,7 @@ use futures::stream::FuturesUnordered;
 use swarm_planner::{Dirty, Plan, Scope};
 use swarm_raft::{Lane, Leadership, ProposeError, Watch, WatchError};
 use swarm_state::{Batch, Snapshot};
-use swarm_types::{ClockReading, ClusterTime, Group, IdSource, Refusal, Timestamp};
+use swarm_types::{ClockOffset, ClockReading, ClusterTime, Group, IdSource, Refusal};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::outcome::Outcome;
@@ -30,8 +30,8 @@ use crate::Core;
 const FULL_RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the commit of a decision may take.
 const DECIDE_DEADLINE: Duration = Duration::from_secs(20);
-/// Log a warning if the time of the state is ahead of this host's clock by more than this.
-const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(60);
+/// Interval at which an idle leader checks whether its wall clock was set.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a round whose proposals were all rejected, to limit the load if they keep being
 /// rejected.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -63,7 +63,7 @@ impl Driver {
     }
 
     /// Sets how far the time of the next round is ahead of the wall clock.
-    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+    pub fn set_clock_ahead(&mut self, ahead: ClockOffset) {
         self.dirty.set_clock_ahead(ahead);
     }
 
@@ -121,20 +121,16 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Runs the control loop. Returns only when the store has stopped.
 async fn lead(core: &Core, led: Leadership) {
     tracing::info!("leading");
-    let ahead = core.raft.snapshot().at().since(ClusterTime::from_wall(Timestamp::now()));
-    if ahead > CLOCK_SKEW_WARNING {
-        tracing::warn!(
-            ahead_s = ahead.as_secs(),
-            "cluster time is ahead of the host clock, and is slowed by 10 % until they agree: \
-             check NTP on the managers"
-        );
-    }
-    while barrier(core, led).await {
+    loop {
+        let clock_ahead = core.raft.clock().ahead;
+        if !barrier(core, led).await {
+            return;
+        }
         let (view, watch) = core.raft.watch();
         let noted = view.applied();
         let driver = Driver::new(IdSource::system());
-        let leader_loop = LeaderLoop { core, led, view, noted, watch, driver };
-        // After missed batches or an unknown outcome, start again with a full pass.
+        let leader_loop = LeaderLoop { core, led, view, noted, watch, driver, clock_ahead };
+        // After missed batches, an unknown outcome or a clock step, start again with a full pass.
         if let Err(WatchError::Stopped(_)) = leader_loop.drive().await {
             return;
         }
@@ -157,6 +153,13 @@ async fn barrier(core: &Core, led: Leadership) -> bool {
     }
 }
 
+/// Waits until the offset between the cluster's clock and the wall clock differs from `known`.
+async fn clock_step(core: &Core, known: ClockOffset) {
+    while !core.raft.clock().ahead.differs_from(known) {
+        sleep(CLOCK_CHECK_INTERVAL).await;
+    }
+}
+
 /// A driver together with its view of the state.
 struct LeaderLoop<'a> {
     core: &'a Core,
@@ -168,10 +171,12 @@ struct LeaderLoop<'a> {
     noted: u64,
     watch: Watch,
     driver: Driver,
+    /// The offset from the wall clock that the barrier has replicated.
+    clock_ahead: ClockOffset,
 }
 
 impl LeaderLoop<'_> {
-    /// Plans and proposes until an outcome is unknown.
+    /// Plans and proposes until an outcome is unknown, or the wall clock is set.
     async fn drive(mut self) -> Result<(), WatchError> {
         let mut full_pass = Instant::now() + FULL_RECONCILE_INTERVAL;
         loop {
@@ -182,8 +187,6 @@ impl LeaderLoop<'_> {
             let plan = self.driver.round(&self.view, now);
             planning.observe_duration();
             if plan.groups.is_empty() && !self.driver.is_due(now) {
-                // The state's clock may be slower than this host's. The loop then wakes too early
-                // and waits again.
                 let delay = plan.wake_at.map(|at| Instant::now() + at.since(now));
                 let wake = delay.map_or(full_pass, |delay| delay.min(full_pass));
                 tokio::select! {
@@ -192,6 +195,7 @@ impl LeaderLoop<'_> {
                         self.note(&batch);
                     }
                     () = sleep_until(wake) => {}
+                    () = clock_step(self.core, self.clock_ahead) => return Ok(()),
                 }
             } else {
                 match self.propose(plan).await {

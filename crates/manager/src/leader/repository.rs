@@ -100,7 +100,7 @@ pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
     if repository != *old {
         let change =
             Change::SetCluster(Box::new(Cluster { repository, ..Cluster::clone(cluster) }));
-        commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await?;
+        commit(core, ObjectId::Cluster(cluster.id), &cluster.meta, change).await?;
     }
     found.map_err(|fault| fault.with_advice())
 }
@@ -144,7 +144,7 @@ async fn recover_last_backup(core: &Core, root: &Root, volume: &Volume) -> Resul
         revision: last.revision,
     });
     let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
-    commit(core, ObjectId::Volume(volume.id), volume.meta, change).await
+    commit(core, ObjectId::Volume(volume.id), &volume.meta, change).await
 }
 
 async fn observe(root: &Root, cluster: &Cluster) -> Result<RepositoryState, Error> {
@@ -173,7 +173,7 @@ async fn examine_cluster(core: &Core) -> Result<(), String> {
     let fault = Some(ClusterBackupFault::Deleted);
     status.check = Some(Attempt { ended_at: core.raft.now(), fault, keys_hash: last.keys_hash });
     let change = Change::SetBackupStatus(Box::new(status));
-    commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await
+    commit(core, ObjectId::Cluster(cluster.id), &cluster.meta, change).await
 }
 
 /// Lists the snapshots of one saved volume. If they are lost, its last backup counts as failed.
@@ -200,7 +200,7 @@ async fn examine_volume(core: &Core, round: usize) -> Result<(), String> {
     activity.outcomes.retain(|it| it.kind != kind);
     activity.outcomes.push(OperationOutcome { id, kind, ended_at, fault, warnings, pause });
     let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
-    commit(core, ObjectId::Volume(volume.id), volume.meta, change).await
+    commit(core, ObjectId::Volume(volume.id), &volume.meta, change).await
 }
 
 async fn read(core: &Core) -> Result<Snapshot, String> {
@@ -208,7 +208,7 @@ async fn read(core: &Core) -> Result<Snapshot, String> {
 }
 
 /// Fails if the object has changed since it had `meta`.
-async fn commit(core: &Core, object: ObjectId, meta: Meta, change: Change) -> Result<(), String> {
+async fn commit(core: &Core, object: ObjectId, meta: &Meta, change: Change) -> Result<(), String> {
     let versions =
         [Expected::Decided(meta.decided_version), Expected::SpecVersion(meta.spec_version)];
     let expect = versions.map(|what| Expect { object, what }).into();

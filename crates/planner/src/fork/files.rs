@@ -48,7 +48,7 @@ pub(crate) fn rewrite_stack(
     if let Some(request) = &mut stack.data_from
         && request.wants_current_data()
     {
-        request.taken_at = now.latest_wall();
+        request.taken_at = now.wall(view.clock_ahead());
         request.revision = stack_revision(view, &request.fork.source);
     }
     let requested = stack.data_from.as_ref().map(|it| &it.fork);

@@ -16,8 +16,8 @@ use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
-    AssignTask, Change, ClusterTime, Expect, Expected, FreshId, Group, IdSource, Node, NodeId,
-    ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
+    AssignTask, Change, ClockOffset, ClusterTime, Expect, Expected, FreshId, Group, IdSource, Node,
+    NodeId, ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
     Template, Timestamp, VolumeId,
 };
 
@@ -114,7 +114,7 @@ pub(crate) struct PlanBuilder<'a> {
     /// The time of the decisions.
     pub(crate) now: ClusterTime,
     /// How far `now` is ahead of the wall clock.
-    pub(crate) clock_ahead: Duration,
+    pub(crate) clock_ahead: ClockOffset,
     /// Number of objects that were examined.
     pub(crate) examined: usize,
     ids: &'a mut IdSource,
@@ -148,7 +148,7 @@ impl<'a> PlanBuilder<'a> {
         Self {
             view,
             now,
-            clock_ahead: Duration::ZERO,
+            clock_ahead: ClockOffset::ZERO,
             examined: 0,
             ids,
             groups: Vec::new(),
@@ -294,13 +294,9 @@ impl<'a> PlanBuilder<'a> {
         self.now.wall(self.clock_ahead)
     }
 
-    /// The time of the cluster's clock when the wall clock shows `at`, or `now` if that has passed. The
-    /// cluster's clock runs 10 % slower while it is ahead.
+    /// The time of the cluster's clock when the wall clock shows `at`, or `now` if that has passed.
     pub(crate) fn cluster_time(&self, at: Timestamp) -> ClusterTime {
-        let wall_wait = at.since(self.wall());
-        // It slows down only until the wall clock has caught up.
-        let slowdown = (wall_wait / 10).min(self.clock_ahead);
-        self.now.after(wall_wait - slowdown)
+        self.now.after(at.since(self.wall()))
     }
 
     /// Adds a group and returns its index. Returns `None` if the plan is full, or if the group must wait for a

@@ -1,4 +1,4 @@
-//! Problems of the whole cluster: quorum, clock, root certificate and backups.
+//! Problems of the whole cluster: quorum, root certificate and backups.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{ClusterBackupFault, CopyFault, Fault};
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId};
 
 use super::nodes;
@@ -15,21 +14,13 @@ use super::wording::{fault, in_words, of_faults};
 use crate::facts::node_names::node_name;
 use crate::volumes::repository_refusal;
 
-/// How far the cluster's clock may be ahead before that is reported as a problem.
-const MAX_CLOCK_AHEAD: Duration = Duration::from_secs(60);
 /// The leader saves a backup at least once a day.
 const MAX_BACKUP_AGE: Duration = Duration::from_secs(25 * 3600);
 /// How long before expiry the root certificate is reported as a problem.
 const ROOT_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
-    let all = [
-        quorum_at_risk(observed),
-        clock(observed),
-        root(observed),
-        backup(view, observed),
-        backup_key(view),
-    ];
+    let all = [quorum_at_risk(observed), root(observed), backup(view, observed), backup_key(view)];
     all.into_iter().flatten().collect()
 }
 
@@ -62,24 +53,6 @@ fn quorum_at_risk(observed: &Observations) -> Option<Problem> {
         let advice = "bring the other managers back, or replace them: `swarm node promote NODE`";
         let risk = of_cluster(ProblemKind::QuorumAtRisk, Severity::Warning, &text, advice);
         Problem { cause: Some(nodes::key(*first_unreachable)), ..risk }
-    })
-}
-
-/// A warning while the cluster's clock is well ahead of the wall clock.
-fn clock(observed: &Observations) -> Option<Problem> {
-    // The cluster's clock never goes back. It runs 10 % slower instead, so catching up takes ten times its lead.
-    let ahead = observed.clock_ahead;
-    let whole = |time: Duration| format_duration(Duration::from_secs(time.as_secs()));
-    (ahead > MAX_CLOCK_AHEAD).then(|| {
-        let text = format!(
-            "the cluster's clock is {} ahead, because a leader's clock was; for the next {}, delays \
-             take 10 % longer",
-            whole(ahead),
-            whole(ahead.saturating_mul(10))
-        );
-        let advice =
-            "`timedatectl set-ntp true` on all managers; the cluster's clock corrects itself";
-        of_cluster(ProblemKind::Clock, Severity::Warning, &text, advice)
     })
 }
 
@@ -157,7 +130,7 @@ mod tests {
         let last = SavedBackup {
             snapshot: "a".into(),
             taken_at: start,
-            clock_ahead: Duration::ZERO,
+            clock_ahead: Default::default(),
             content_hash: 1,
             keys_hash: 1,
         };

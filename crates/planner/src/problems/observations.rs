@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use swarm_types::{ClusterTime, NodeId, ServiceId, Timestamp};
+use swarm_types::{ClockOffset, ClusterTime, NodeId, ServiceId, Timestamp};
 
 use crate::RequestSeries;
 
@@ -14,7 +13,7 @@ pub struct Observations {
     /// The cluster's time.
     pub now: ClusterTime,
     /// How far that time is ahead of the wall clock.
-    pub clock_ahead: Duration,
+    pub clock_ahead: ClockOffset,
     /// The node of this manager, if the manager hears no leader with a quorum.
     pub leaderless: Option<NodeId>,
     /// Number of managers that vote.

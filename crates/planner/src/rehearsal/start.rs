@@ -325,8 +325,7 @@ fn new_record(
     }
 }
 
-/// The wall clock. Admission only has the cluster's, so this takes the difference from the newest write.
+/// The wall clock. Admission only has the cluster's.
 fn wall(cx: AdmissionContext<'_>) -> Timestamp {
-    let newest = cx.view.tasks().map(|task| task.meta).max_by_key(|meta| meta.updated_at);
-    newest.unwrap_or_default().wall_time(cx.now)
+    cx.now.wall(cx.view.clock_ahead())
 }

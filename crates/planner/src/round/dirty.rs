@@ -4,14 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{
-    Change, ClusterTime, Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId,
-    TaskState, VolumeId,
+    Change, ClockOffset, ClusterTime, Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId,
+    Task, TaskId, TaskState, VolumeId,
 };
 
 use crate::RequestSeries;
@@ -86,7 +85,7 @@ pub struct Dirty {
     pub(crate) verdicts: VerdictQueue,
     node_set: Option<NodeSet>,
     failures: Failures,
-    pub(crate) clock_ahead: Duration,
+    pub(crate) clock_ahead: ClockOffset,
     pub(crate) requests: Arc<RequestSeries>,
 }
 
@@ -145,11 +144,9 @@ impl Dirty {
     }
 
     /// Sets how far the time of the next round is ahead of the wall clock, which schedules follow.
-    pub fn set_clock_ahead(&mut self, ahead: Duration) {
-        // Wake-up times of schedules depend on this difference, so a jump needs a full pass. Normally it
-        // shrinks by 6 s between two full passes, which stays below the threshold.
-        let has_jumped = self.clock_ahead.abs_diff(ahead) > Duration::from_secs(10);
-        self.all |= has_jumped;
+    pub fn set_clock_ahead(&mut self, ahead: ClockOffset) {
+        // Wake-up times of schedules depend on this difference, so a jump needs a full pass.
+        self.all |= ahead.differs_from(self.clock_ahead);
         self.clock_ahead = ahead;
     }
 

@@ -53,27 +53,22 @@ fn end(world: &mut World, job: ServiceId, state: TaskState) -> usize {
     count
 }
 
-/// Lets time pass on the wall clock. The cluster's clock runs 10 % slower while it is ahead.
 fn wait(world: &mut World, time: Duration) {
-    let caught_up = (time / 10).min(world.clock_ahead);
-    world.clock_ahead -= caught_up;
-    world.pass(time - caught_up);
+    world.pass(time);
     world.run();
 }
 
 fn wall(world: &World) -> Timestamp {
-    world.now.wall(world.clock_ahead)
+    world.clock().wall()
 }
 
 /// Sets the wall clock ahead for 10 s, and then corrects it.
 fn jump_and_return(world: &mut World, job: ServiceId, by: Duration) {
-    let caught_up = by.min(world.clock_ahead);
-    world.clock_ahead -= caught_up;
-    world.pass(by - caught_up);
+    world.clock_behind += by;
     world.run();
     end(world, job, TaskState::Complete);
     wait(world, Duration::from_secs(10));
-    world.clock_ahead += by;
+    world.clock_behind -= by;
     world.run();
 }
 
@@ -194,6 +189,28 @@ fn global_job_on_a_later_node_has_its_own_timeout() {
     wait(&mut world, MINUTE);
 
     assert_eq!(last_run(&world, job), Some((0, RunOutcome::TimedOut, 1)));
+}
+
+#[test]
+fn timeout_counts_elapsed_time_and_the_run_shows_wall_times() {
+    for (ahead, behind) in [(2 * HOUR, Duration::ZERO), (Duration::ZERO, 2 * HOUR)] {
+        let mut world = cluster();
+        world.clock_ahead = ahead;
+        world.clock_behind = behind;
+        let started_at = wall(&world);
+        let job = create(&mut world, MODES[0], &[(TIMEOUT_LABEL, "10m")]);
+
+        world.clock_ahead = behind;
+        world.clock_behind = ahead;
+        wait(&mut world, 9 * MINUTE);
+        assert_eq!(last_run(&world, job), None);
+        wait(&mut world, MINUTE);
+
+        let status = status(&world, job);
+        let run = status.last_run.expect("it has ended");
+        assert_eq!((run.outcome, run.ended_at), (RunOutcome::TimedOut, wall(&world)));
+        assert_eq!(status.started_at(), Some(started_at));
+    }
 }
 
 #[test]

@@ -394,7 +394,6 @@ fn nodes_and_the_cluster_have_problems() {
             },
             (RootCertificate, Warning, "expires in 3 days"),
         ),
-        (|_, _, observed| observed.clock_ahead = 5 * HOUR, (Clock, Warning, "clock is 5h")),
     ];
     for (event, expected) in cases {
         let mut world = World::new(0);

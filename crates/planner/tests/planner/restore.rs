@@ -165,7 +165,7 @@ fn surviving_data_is_preferred_to_a_backup() {
         snapshot: String::new(),
         round_started_at: Default::default(),
         taken_at: ClusterTime::default(),
-        clock_ahead: Duration::ZERO,
+        clock_ahead: Default::default(),
     });
     for (nodes, is_answering, expected) in [
         ([with(&lost, "pg"), other.clone()], false, None),

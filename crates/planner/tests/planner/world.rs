@@ -19,9 +19,9 @@ use swarm_types::spec::service::{
 };
 use swarm_types::spec::task::{Platform, TaskRuntime};
 use swarm_types::{
-    Change, ClockReading, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Network, NetworkId,
-    NodeId, ObserveTask, OpenSession, Refusal, SecretId, Service, ServiceId, StopNotice, Task,
-    TaskId, TaskState, TaskStatus, defaults,
+    Change, ClockOffset, ClockReading, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL,
+    Network, NetworkId, NodeId, ObserveTask, OpenSession, Refusal, SecretId, Service, ServiceId,
+    StopNotice, Task, TaskId, TaskState, TaskStatus, defaults,
 };
 use testkit::objects;
 
@@ -36,6 +36,8 @@ pub(crate) struct World {
     pub(crate) now: ClusterTime,
     /// How far `now` is ahead of the wall clock.
     pub(crate) clock_ahead: Duration,
+    /// The sum of the wall clock's steps forward.
+    pub(crate) clock_behind: Duration,
     pub(crate) requests: Arc<RequestSeries>,
     ids: IdSource,
     planner_ids: IdSource,
@@ -49,6 +51,7 @@ impl World {
             dirty: Dirty::default(),
             now: ClusterTime(1_000_000_000_000_000_000),
             clock_ahead: Duration::ZERO,
+            clock_behind: Duration::ZERO,
             requests: Arc::default(),
             ids: IdSource::seeded(1),
             planner_ids: IdSource::seeded(2),
@@ -65,12 +68,13 @@ impl World {
 
     /// The cluster's time, and how far that is ahead of the wall clock.
     pub(crate) fn clock(&self) -> ClockReading {
-        ClockReading { now: self.now, ahead: self.clock_ahead }
+        let wall = self.now.wall(self.clock_ahead).after(self.clock_behind);
+        ClockReading { now: self.now, ahead: ClockOffset::between(self.now, wall) }
     }
 
     /// The observations of a leader that reaches all managers.
     pub(crate) fn observations(&self) -> Observations {
-        Observations { now: self.now, clock_ahead: self.clock_ahead, ..Observations::default() }
+        Observations { now: self.now, clock_ahead: self.clock().ahead, ..Observations::default() }
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
@@ -89,7 +93,7 @@ impl World {
             at: self.now,
             groups,
             check: None,
-            clock_ahead: self.clock_ahead,
+            clock_ahead: self.clock().ahead,
         };
         let index = self.view().applied() + 1;
         let applied = self.state.apply(index, &entry).expect("the level is known");
@@ -135,7 +139,7 @@ impl World {
     pub(crate) fn try_step(&mut self) -> (Plan, Vec<Refusal>) {
         let view = self.view();
         let mut refusals = Vec::new();
-        self.dirty.set_clock_ahead(self.clock_ahead);
+        self.dirty.set_clock_ahead(self.clock().ahead);
         self.dirty.set_requests(Arc::clone(&self.requests));
         let plan = round(&view, &mut self.dirty, &mut self.planner_ids, self.now);
         if !plan.groups.is_empty() {
@@ -464,10 +468,7 @@ impl World {
     }
 
     pub(crate) fn try_report(&mut self, task: TaskId, state: TaskState) -> Result<(), Refusal> {
-        self.observe(
-            task,
-            TaskStatus { state, at: self.now.wall(self.clock_ahead), ..TaskStatus::default() },
-        )
+        self.observe(task, TaskStatus { state, at: self.clock().wall(), ..TaskStatus::default() })
     }
 
     pub(crate) fn observe(&mut self, task: TaskId, status: TaskStatus) -> Result<(), Refusal> {

@@ -120,7 +120,7 @@ mirror!(SavedBackup {
     snapshot: same,
     content_hash: same,
     keys_hash: same,
-} as { taken_at_ns = taken_at: time, clock_ahead_ns = clock_ahead: span });
+} as { taken_at_ns = taken_at: time } offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
 mirror!(Attempt { fault: maybe_fault, keys_hash: same } as { ended_at_ns = ended_at: time });
 mirror!(RootCa {
     cert: same,

@@ -1,7 +1,7 @@
 //! Conversion of fields that all kinds of objects share.
 
 use swarm_types::spec::{Annotations, Driver};
-use swarm_types::{Meta, Sensitive};
+use swarm_types::{ClockReading, Meta, Sensitive};
 
 use crate::codec::mirror;
 use crate::{DecodeError, v1};
@@ -14,7 +14,9 @@ mirror!(Meta {
     decided_version: same,
     created_ahead_secs: same,
     updated_ahead_secs: same,
+    offsets: list,
 } as { created_at_ns = created_at: time, updated_at_ns = updated_at: time });
+mirror!(ClockReading {} as { now_ns = now: time, ahead_ns = ahead: offset });
 
 impl From<&Sensitive> for v1::Sensitive {
     fn from(it: &Sensitive) -> Self {

@@ -74,11 +74,10 @@ mirror!(JobStatus {
     last_run: maybe,
     gaps: gaps,
 } as {
-    clock_ahead_ns = clock_ahead: span,
     last_execution_ns = last_execution: time,
     scheduled_until_ns = scheduled_until: time,
     last_missed_ns = last_missed: time,
-});
+} offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
 mirror!(RunResult { iteration: same, outcome: word, failures: same }
     as { ended_at_ns = ended_at: time, succeeded_at_ns = succeeded_at: time });
 mirror!(Gap {} as { after_ns = after: time, until_ns = until: time });

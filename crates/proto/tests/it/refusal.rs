@@ -19,7 +19,7 @@ fn error<T: Debug>(path: &str, why: Why) -> Result<T, DecodeError> {
 }
 
 fn entry(groups: Vec<v1::Group>) -> Vec<u8> {
-    v1::Entry { level: LEVEL, at_ns: 0, clock_ahead_ns: 0, groups, check: None }.encode_to_vec()
+    v1::Entry { level: LEVEL, groups, ..v1::Entry::default() }.encode_to_vec()
 }
 
 fn group(change: v1::change::Change) -> v1::Group {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-use swarm_types::{Entry, HashCheck};
+use swarm_types::{ClockReading, Entry, HashCheck};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -115,8 +115,9 @@ impl Proposer {
 
     /// An entry without groups, at the level of the cluster.
     fn blank(&self) -> Entry {
-        let level = self.publisher.snapshot().level();
-        let (at, ahead) = self.publisher.now_and_ahead();
+        let state = self.publisher.snapshot();
+        let level = state.level();
+        let ClockReading { now: at, ahead } = self.publisher.clock().stamp(&state);
         // Managers of level 1 do not know the field.
         let clock_ahead = if level > 1 { ahead } else { Default::default() };
         Entry { level, at, clock_ahead, groups: Vec::new(), check: None }

@@ -8,6 +8,7 @@ use openraft::raft::{
 };
 use swarm_proto::v1;
 use swarm_proto::v1::append_result::Result as Appended;
+use swarm_types::ClusterTime;
 
 use super::{Request, Response};
 use crate::records::{RecordError, entry, log_id, put_entry, put_log_id, put_vote, required, vote};
@@ -21,6 +22,8 @@ pub(crate) struct Append {
     pub(crate) has_quorum: bool,
     /// The follower votes for no other member within this time.
     pub(crate) lease: Duration,
+    /// The cluster's clock on the leader.
+    pub(crate) now: Option<ClusterTime>,
 }
 
 pub(crate) fn millis(time: Duration) -> u64 {
@@ -28,7 +31,7 @@ pub(crate) fn millis(time: Duration) -> u64 {
 }
 
 impl From<Append> for Request {
-    fn from(Append { entries: append, has_quorum, lease }: Append) -> Self {
+    fn from(Append { entries: append, has_quorum, lease, now }: Append) -> Self {
         Self::AppendEntries(v1::AppendEntries {
             vote: Some(put_vote(append.vote)),
             prev: append.prev_log_id.map(put_log_id),
@@ -36,6 +39,7 @@ impl From<Append> for Request {
             entries: append.entries.iter().map(|entry| put_entry(entry, &[])).collect(),
             has_quorum,
             lease_ms: millis(lease),
+            now_ns: now.map(|now| now.0),
         })
     }
 }
@@ -51,7 +55,12 @@ impl TryFrom<v1::AppendEntries> for Append {
             entries: message.entries.into_iter().map(entry).collect::<Result<_, _>>()?,
         };
         let lease = Duration::from_millis(message.lease_ms);
-        Ok(Self { entries, has_quorum: message.has_quorum, lease })
+        Ok(Self {
+            entries,
+            has_quorum: message.has_quorum,
+            lease,
+            now: message.now_ns.map(ClusterTime),
+        })
     }
 }
 
@@ -122,10 +131,15 @@ pub(crate) fn vote_request(message: v1::RequestVote) -> Result<VoteRequest<Types
     })
 }
 
-pub(crate) fn put_vote_result(answer: &VoteResponse<Types>) -> Response {
+pub(crate) fn put_vote_result(answer: &VoteResponse<Types>, now: Option<ClusterTime>) -> Response {
     let vote = Some(put_vote(answer.vote));
     let last = answer.last_log_id.map(put_log_id);
-    Response::Vote(v1::VoteResult { vote, last, granted: answer.vote_granted })
+    Response::Vote(v1::VoteResult {
+        vote,
+        last,
+        granted: answer.vote_granted,
+        now_ns: now.map(|now| now.0),
+    })
 }
 
 pub(crate) fn vote_result(message: v1::VoteResult) -> Result<VoteResponse<Types>, RecordError> {

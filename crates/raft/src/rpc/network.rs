@@ -18,6 +18,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use swarm_types::ClusterTime;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -191,7 +192,8 @@ impl Client {
         }
         // Entries may travel for longer than a lease, so they do not prove a quorum.
         let has_quorum = is_heartbeat && self.network.leadership.borrow().is_leader();
-        let request = Request::from(Append { entries, has_quorum, lease });
+        let now = self.network.lease.publisher().clock().known();
+        let request = Request::from(Append { entries, has_quorum, lease, now });
         let time_limit = if is_heartbeat {
             // The next heartbeat waits for the end of this one. The lease outlasts two lost ones.
             lease / 3
@@ -206,7 +208,12 @@ impl Client {
 
     async fn ask_for_vote(&self, request: Request) -> Voted {
         match self.call(request, self.network.lease.get()).await? {
-            Response::Vote(answer) => vote_result(answer).map_err(invalid),
+            Response::Vote(answer) => {
+                if let Some(now) = answer.now_ns {
+                    self.network.lease.publisher().clock().learn(ClusterTime(now));
+                }
+                vote_result(answer).map_err(invalid)
+            }
             _ => Err(failed(&unexpected())),
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use openraft::errors::RaftError;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use swarm_crypto::tls::peer;
 use swarm_disk::FreeSpace;
 use swarm_proto::v1::raft_server::{self, RaftServer};
@@ -109,12 +109,15 @@ impl RaftService {
     }
 
     async fn append(&self, append: Append) -> Result<Response, Status> {
-        let Append { entries, has_quorum, lease } = append;
+        let Append { entries, has_quorum, lease, now } = append;
         check_elected(&entries.vote)?;
         self.check_free_space(&entries)?;
         // Grant the lease before syncing the entries: the leader counts its lease from when it sent them.
         if entries.vote >= self.raft.present_vote() {
             self.raft.note_leader(tokio::time::Instant::now(), lease, has_quorum);
+            if let Some(now) = now {
+                self.raft.0.publisher.clock().follow(now);
+            }
         }
         let raft = self.raft.openraft().clone();
         let answer = self.ask(async move { raft.append_entries(entries).await }).await?;
@@ -128,19 +131,23 @@ impl RaftService {
         }
         let is_transfer = request.leadership_transfer_from == Some(self.raft.present_vote());
         if self.raft.granted_lease().is_valid() && !is_transfer {
-            return Ok(put_vote_result(&self.raft.refused_vote()));
+            return Ok(self.vote_response(&self.raft.refused_vote()));
         }
         let raft = self.raft.openraft().clone();
-        Ok(put_vote_result(&self.ask(async move { raft.vote(request).await }).await?))
+        Ok(self.vote_response(&self.ask(async move { raft.vote(request).await }).await?))
     }
 
     async fn pre_vote(&self, request: v1::RequestVote) -> Result<Response, Status> {
         let request = vote_request(request).map_err(malformed)?;
         if self.raft.granted_lease().is_valid() || self.raft.leadership().borrow().is_leader() {
-            return Ok(put_vote_result(&self.raft.refused_vote()));
+            return Ok(self.vote_response(&self.raft.refused_vote()));
         }
         let raft = self.raft.openraft().clone();
-        Ok(put_vote_result(&self.ask(async move { raft.pre_vote(request).await }).await?))
+        Ok(self.vote_response(&self.ask(async move { raft.pre_vote(request).await }).await?))
+    }
+
+    fn vote_response(&self, answer: &VoteResponse<Types>) -> Response {
+        put_vote_result(answer, self.raft.0.publisher.clock().known())
     }
 
     /// Refuses entries if the disk has no room for them: a failed write would stop this member. It

@@ -3,7 +3,7 @@
 //! The state is in memory. A start restores it from the last snapshot and the entries after it.
 //! `swarm-state` computes the effect of an entry. If it fails, the store stops.
 
-mod clock;
+pub(crate) mod clock;
 pub(crate) mod publisher;
 
 use std::io;
@@ -15,6 +15,7 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use swarm_state::{Snapshot, State};
 
+use self::clock::Clock;
 use self::publisher::Publisher;
 use crate::error::StopReason;
 use crate::fault::Fault;
@@ -50,7 +51,8 @@ impl StateMachine {
         fault: Fault,
     ) -> Self {
         let (meta, state) = found.unwrap_or_default();
-        let publisher = Arc::new(Publisher::new(state.snapshot(), backlog, fault.clone()));
+        let publisher =
+            Arc::new(Publisher::new(state.snapshot(), Clock::default(), backlog, fault.clone()));
         let applied = meta.last_log_id;
         let membership = meta.last_membership;
         Self { state, applied, membership, snapshots, publisher, fault }

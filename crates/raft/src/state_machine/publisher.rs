@@ -6,7 +6,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use swarm_state::{Batch, Snapshot};
-use swarm_types::{ClusterTime, HashCheck};
+use swarm_types::HashCheck;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::clock::Clock;
@@ -30,19 +30,19 @@ struct Current {
 
 impl Publisher {
     /// A watcher may lag by `backlog` entries.
-    pub(crate) fn new(snapshot: Snapshot, backlog: usize, fault: Fault) -> Self {
+    pub(crate) fn new(snapshot: Snapshot, clock: Clock, backlog: usize, fault: Fault) -> Self {
         let batches = broadcast::Sender::new(backlog.max(1));
         let current = RwLock::new(Current { snapshot, check: None, batches });
-        Self { current, clock: Clock::default(), backlog, fault }
+        Self { current, clock, backlog, fault }
     }
 
     pub(crate) fn snapshot(&self) -> Snapshot {
         self.current.read().unwrap_or_else(PoisonError::into_inner).snapshot.clone()
     }
 
-    /// The timestamp of an entry that is written now, and how far it is ahead of the wall clock.
-    pub(crate) fn now_and_ahead(&self) -> (ClusterTime, std::time::Duration) {
-        self.clock.now(self.snapshot().at())
+    /// The cluster's clock on this member.
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.clock
     }
 
     /// The newest state hash that other replicas can compare.

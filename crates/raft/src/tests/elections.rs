@@ -255,7 +255,8 @@ async fn a_member_whose_disk_hangs_refuses_requests_when_64_wait() {
     let last = raft.0.log.last();
     let entries =
         AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
-    let request = Request::from(Append { entries, has_quorum: true, lease: Duration::ZERO });
+    let request =
+        Request::from(Append { entries, has_quorum: true, lease: Duration::ZERO, now: None });
     let refuses = || {
         let request = raft.peers().request(raft.peers().me(), request.clone());
         let answered = server.answer(node(0), request).now_or_never();

@@ -255,7 +255,7 @@ async fn a_request_for_another_member_is_refused() {
         entries: Vec::new(),
         leader_commit: None,
     };
-    let append = Append { entries, has_quorum: true, lease: Duration::ZERO };
+    let append = Append { entries, has_quorum: true, lease: Duration::ZERO, now: None };
     let vote = put_vote_request(&VoteRequest::new(Vote::new_committed(9, 9), None));
     for invalid in [None, Some(append.into()), Some(vote)] {
         let invalid = RaftRequest { request: invalid, ..request(1, me) };

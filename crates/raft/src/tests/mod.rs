@@ -2,6 +2,7 @@
 
 mod address;
 mod backoff;
+mod clock;
 mod cluster;
 mod crash;
 pub(crate) mod damage;

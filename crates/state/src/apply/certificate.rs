@@ -6,7 +6,7 @@ use super::{Txn, Writer};
 
 impl Txn {
     pub(super) fn set_certificate(&mut self, new: &Certificate) -> Result<(), Refusal> {
-        match self.tables.certificates.get(&new.id).map(|old| old.meta) {
+        match self.tables.certificates.get(&new.id).map(|old| old.meta.clone()) {
             Some(meta) => self.update(Certificate { meta, ..new.clone() }, Writer::Planner),
             None => self.create(new.clone()),
         }

@@ -40,12 +40,12 @@ mod writers;
 
 use std::any::Any;
 use std::sync::Arc;
-use std::time::Duration;
 
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{
-    Certificate, Change, Cluster, ClusterTime, Config, Deployment, Expect, Expected, Group, Meta,
-    Network, Node, ObjectId, Refusal, Secret, Service, Task, Timestamp, User, Volume,
+    Certificate, Change, ClockOffset, ClockReading, Cluster, ClusterTime, Config, Deployment,
+    ELAPSED_TIME_LEVEL, Expect, Expected, Group, Meta, Network, Node, ObjectId, Refusal, Secret,
+    Service, Task, Timestamp, User, Volume,
 };
 
 use crate::event::Event;
@@ -175,13 +175,13 @@ pub(crate) fn exists(tables: &Tables, object: &ObjectId) -> bool {
 }
 
 impl Txn {
-    pub(crate) fn new(tables: Tables, index: u64, at: ClusterTime, level: u32) -> Self {
+    pub(crate) fn new(tables: Tables, index: u64, clock: ClockReading, level: u32) -> Self {
         Self {
             tables,
             events: Vec::new(),
             index,
-            at,
-            wall: at.latest_wall(),
+            at: clock.now,
+            wall: clock.wall(),
             level,
             open: None,
             defers_ports: false,
@@ -287,6 +287,11 @@ impl Txn {
     fn stamp_new(&self, meta: &mut Meta) {
         let index = self.index;
         let at = self.at;
+        let ahead = self.clock_ahead();
+        let mut offsets = Vec::new();
+        if self.level >= ELAPSED_TIME_LEVEL && ahead.differs_from(ClockOffset::ZERO) {
+            offsets.push(ClockReading { now: ClusterTime::default(), ahead });
+        }
         *meta = Meta {
             version: index,
             spec_version: index,
@@ -295,20 +300,24 @@ impl Txn {
             updated_at: at,
             created_ahead_secs: self.ahead_secs(),
             updated_ahead_secs: self.ahead_secs(),
+            offsets,
         };
     }
 
     /// How far the cluster's clock is ahead of the wall clock.
-    fn clock_ahead(&self) -> Duration {
-        self.at.latest_wall().since(self.wall)
+    fn clock_ahead(&self) -> ClockOffset {
+        ClockOffset::between(self.at, self.wall)
     }
 
     fn ahead_secs(&self) -> u32 {
-        u32::try_from(self.clock_ahead().as_secs()).unwrap_or(u32::MAX)
+        u32::try_from(self.clock_ahead().lead().as_secs()).unwrap_or(u32::MAX)
     }
 
     fn stamp(&self, meta: &mut Meta, writer: Writer) {
         let index = self.index;
+        if self.level >= ELAPSED_TIME_LEVEL {
+            meta.record_offset(self.clock_ahead());
+        }
         meta.version = index;
         meta.updated_at = self.at;
         meta.updated_ahead_secs = self.ahead_secs();

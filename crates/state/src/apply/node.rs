@@ -58,9 +58,14 @@ impl Txn {
             node.manager_key.clear();
         }
         if demoted {
-            node.revoked_at = Some(self.at);
+            node.revoked_at = Some(self.revocation_time());
         }
         self.update(node, Writer::Planner)
+    }
+
+    /// Certificates have wall times. If the wall clock was set back, the cluster's clock still covers them.
+    fn revocation_time(&self) -> Timestamp {
+        self.wall.max(self.at.latest_wall())
     }
 
     pub(super) fn set_manager_key(&mut self, id: NodeId, key: &[u8]) -> Result<(), Refusal> {
@@ -69,7 +74,7 @@ impl Txn {
             return invalid(format!("node {id} is not a manager"));
         }
         let manager_key = key.to_vec();
-        let revoked_at = Some(self.at);
+        let revoked_at = Some(self.revocation_time());
         let node = Node { manager_key, revoked_at, ..(**node).clone() };
         self.update(node, Writer::Planner)
     }

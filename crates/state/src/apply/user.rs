@@ -9,7 +9,7 @@ impl Txn {
     pub(super) fn set_user(&mut self, user: &User) -> Result<(), Refusal> {
         let old = self.need::<User>(user.id)?;
         let writer = if user.has_settings_of(old) { Writer::Report } else { Writer::User };
-        let user = User { meta: old.meta, ..user.clone() };
+        let user = User { meta: old.meta.clone(), ..user.clone() };
         self.update(user, writer)
     }
 

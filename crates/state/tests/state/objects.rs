@@ -85,14 +85,14 @@ fn a_manager_loses_its_key_with_its_role_and_older_certificates_are_revoked() {
 
     world.at = 501;
     world.must(Change::SetManagerKey(a, vec![1]));
-    assert_eq!(key(&world), (vec![1], Some(ClusterTime(501))));
+    assert_eq!(key(&world), (vec![1], Some(Timestamp(501))));
     world.at = 502;
     world.must(Change::SetNodeRole(a, NodeRole::Worker));
-    assert_eq!(key(&world), (vec![], Some(ClusterTime(502))));
+    assert_eq!(key(&world), (vec![], Some(Timestamp(502))));
     refuse(&mut world, Change::SetManagerKey(a, vec![1]), "not a manager");
     world.at = 503;
     world.must(Change::SetNodeRole(a, NodeRole::Manager));
-    assert_eq!(key(&world), (vec![], Some(ClusterTime(502))));
+    assert_eq!(key(&world), (vec![], Some(Timestamp(502))));
 }
 
 #[test]
@@ -281,11 +281,66 @@ fn removed_node_stays_refused_while_only_the_clusters_clock_has_passed_its_certi
 
     let groups = vec![world.group(Vec::new(), vec![remove(second)])];
     let at = ClusterTime(600);
-    let clock_ahead = std::time::Duration::from_nanos(400);
+    let clock_ahead = ClockOffset(400);
     let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead };
     world.state.apply(world.view().applied() + 1, &entry).unwrap();
 
     assert_eq!(world.view().cluster().unwrap().removed_nodes.len(), 2);
+}
+
+const HOUR: i64 = 3_600_000_000_000;
+
+/// Applies a change at that hour of the cluster's clock, while the wall clock is `fast` nanoseconds ahead.
+fn apply_at(world: &mut World, hour: i64, fast: i64, change: Change) {
+    let groups = vec![world.group(Vec::new(), vec![change])];
+    let at = ClusterTime(hour * HOUR);
+    let entry =
+        Entry { level: world.level, at, groups, check: None, clock_ahead: ClockOffset(-fast) };
+    world.index += 1;
+    world.state.apply(world.index, &entry).unwrap().results.remove(0).unwrap();
+}
+
+#[test]
+fn recorded_times_keep_their_wall_time_across_steps_and_snapshots() {
+    let mut world = World::new();
+    let id = world.node(NodeRole::Manager);
+    let writes = [(10, 0), (11, 2 * HOUR), (12, 2 * HOUR), (13, -HOUR - 500_000_000), (14, 0)];
+
+    for (hour, fast) in writes {
+        apply_at(&mut world, hour, fast, Change::SetManagerKey(id, hour.to_be_bytes().to_vec()));
+
+        let restored = swarm_state::State::restore(world.view().records()).unwrap().snapshot();
+        assert_eq!(restored.clock_ahead(), ClockOffset(-fast));
+        let node = restored.node(&id).unwrap();
+        assert_eq!(node.revoked_at, Some(Timestamp(hour * HOUR + fast.max(0))));
+    }
+
+    let view = world.view();
+    let meta = &view.node(&id).unwrap().meta;
+    assert_eq!(meta.wall_created_at(), Timestamp(1));
+    for (hour, fast) in writes {
+        assert_eq!(meta.wall_time(ClusterTime(hour * HOUR)), Timestamp(hour * HOUR + fast));
+    }
+}
+
+#[test]
+fn offsets_are_bounded_and_not_recorded_at_level_2() {
+    for (level, expected) in [(2, 0), (LEVEL, 16)] {
+        let mut world = World { level, ..World::new() };
+        let id = world.node(NodeRole::Manager);
+
+        for hour in 1..40 {
+            let change = Change::SetManagerKey(id, vec![1]);
+            apply_at(&mut world, 100 + hour, -hour * HOUR, change);
+        }
+
+        let view = world.view();
+        let meta = &view.node(&id).unwrap().meta;
+        assert_eq!(meta.offsets.len(), expected);
+        assert_eq!(meta.wall_created_at(), Timestamp(1));
+        assert_eq!(meta.wall_updated_at(), Timestamp(100 * HOUR));
+        assert_eq!(view.clock_ahead() == ClockOffset::ZERO, level == 2);
+    }
 }
 
 #[test]

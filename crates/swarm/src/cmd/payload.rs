@@ -174,7 +174,7 @@ pub(crate) async fn run_config(
             let configs = Config::list(client, Consistency::Linearizable).await?.value;
             let entries = configs.into_iter().map(|it| Entry {
                 id: it.id.to_string(),
-                meta: it.meta,
+                meta: it.meta.clone(),
                 annotations: it.spec.annotations,
                 driver: None,
             });
@@ -213,7 +213,7 @@ pub(crate) async fn run_secret(
             let secrets = Secret::list(client, Consistency::Linearizable).await?.value;
             let entries = secrets.into_iter().map(|it| Entry {
                 id: it.id.to_string(),
-                meta: it.meta,
+                meta: it.meta.clone(),
                 annotations: it.spec.annotations,
                 driver: it.spec.driver,
             });

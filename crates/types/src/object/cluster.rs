@@ -9,7 +9,7 @@ use super::certificate::{AcmeAccount, KeyPair};
 use crate::fault::{ClusterBackupFault, CopyFault};
 use crate::spec::cluster::ClusterSpec;
 use crate::spec::network::encrypted_port;
-use crate::{ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp};
+use crate::{ClockOffset, ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp};
 
 /// The cluster's settings, certificate authority and keys. There is exactly one, created when the
 /// cluster is founded and never removed.
@@ -220,7 +220,7 @@ pub struct SavedBackup {
     /// The point in time that it captures.
     pub taken_at: ClusterTime,
     /// How far the cluster's clock was ahead of the wall clock at that moment.
-    pub clock_ahead: Duration,
+    pub clock_ahead: ClockOffset,
     /// Hash of its services, networks, secrets, configs, nodes and volumes.
     pub content_hash: u64,
     /// Hash of its keys, tokens and backup settings.

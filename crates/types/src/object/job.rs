@@ -1,8 +1,6 @@
 //! Parts of the status of a job: results of runs, and times for which no run started.
 
-use std::time::Duration;
-
-use crate::{ClusterTime, Timestamp};
+use crate::{ClockOffset, ClusterTime, Timestamp};
 
 /// Where a job stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,7 +23,7 @@ pub struct JobStatus {
     /// otherwise: the spec has the number.
     pub completions: u64,
     /// How far the cluster's clock was ahead of the wall clock at `last_execution`.
-    pub clock_ahead: Duration,
+    pub clock_ahead: ClockOffset,
     /// The last run that has ended.
     pub last_run: Option<RunResult>,
     /// Spans before `scheduled_until` in which no run started.

@@ -31,7 +31,7 @@ pub mod volume_restore;
 
 use std::time::Duration;
 
-use crate::{ClusterTime, Timestamp};
+use crate::{ClockOffset, ClockReading, ClusterTime, Timestamp};
 
 /// Versions and times of an object. A version is the index of the log entry that wrote it.
 ///
@@ -39,7 +39,7 @@ use crate::{ClusterTime, Timestamp};
 /// the same index in all three versions. They are separate so that a node's status report
 /// invalidates neither a user's update nor a plan: a proposer names the version it depends on with
 /// [`Expected`](crate::Expected).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Meta {
     /// Last write of any kind; what users see.
     pub version: u64,
@@ -51,17 +51,24 @@ pub struct Meta {
     pub created_at: ClusterTime,
     /// When it was last written, by the cluster's clock.
     pub updated_at: ClusterTime,
-    /// Whole seconds that the cluster's clock was ahead of the wall clock at `created_at`.
+    /// Whole seconds that the cluster's clock was ahead of the wall clock at `created_at`; 0 if it was behind.
     pub created_ahead_secs: u32,
     /// The same at `updated_at`.
     pub updated_ahead_secs: u32,
+    /// The exact offsets between the clocks during the object's writes, oldest first. Each holds from its time
+    /// until the next one. Empty while the whole seconds are exact, as they are until a wall clock is set.
+    pub offsets: Vec<ClockReading>,
 }
 
 impl Meta {
+    /// Maximum number of [`Self::offsets`]. The first and the newest ones are kept.
+    const MAX_OFFSETS: usize = 16;
+
     /// When the object was created, by the wall clock. Users see this time.
     #[must_use]
     pub fn wall_created_at(&self) -> Timestamp {
-        self.created_at.wall(Duration::from_secs(self.created_ahead_secs.into()))
+        let first = self.offsets.first().map(|it| it.ahead);
+        self.created_at.wall(first.unwrap_or_else(|| seconds(self.created_ahead_secs)))
     }
 
     /// When the object was last written, by the wall clock.
@@ -70,10 +77,35 @@ impl Meta {
         self.wall_time(self.updated_at)
     }
 
-    /// Converts a time of the cluster's clock that the object has recorded. The result is exact for a time
-    /// of the last write. For an earlier time it assumes the same difference between the clocks.
+    /// Converts a time of the cluster's clock that the object has recorded. Setting a wall clock later doesn't
+    /// change the result, so it stays comparable with the times of snapshots and backups.
     #[must_use]
     pub fn wall_time(&self, at: ClusterTime) -> Timestamp {
-        at.wall(Duration::from_secs(self.updated_ahead_secs.into()))
+        at.wall(self.offset_at(at))
     }
+
+    /// Records the offset of a write that is about to replace `updated_at`.
+    pub fn record_offset(&mut self, ahead: ClockOffset) {
+        let now = self.updated_at.after(Duration::from_nanos(1));
+        if !ahead.differs_from(self.offset_at(now)) {
+            return;
+        }
+        if self.offsets.is_empty() {
+            let ahead = seconds(self.created_ahead_secs);
+            self.offsets.push(ClockReading { now: ClusterTime::default(), ahead });
+        }
+        if self.offsets.len() >= Self::MAX_OFFSETS {
+            self.offsets.remove(1);
+        }
+        self.offsets.push(ClockReading { now, ahead });
+    }
+
+    fn offset_at(&self, at: ClusterTime) -> ClockOffset {
+        let recorded = self.offsets.iter().rfind(|it| it.now <= at);
+        recorded.map_or_else(|| seconds(self.updated_ahead_secs), |it| it.ahead)
+    }
+}
+
+fn seconds(ahead: u32) -> ClockOffset {
+    Duration::from_secs(ahead.into()).into()
 }

@@ -14,7 +14,7 @@ use crate::cdi::CdiDevice;
 use crate::fault::{CopyFault, HostFault, NodeFault};
 use crate::spec::node::{Availability, NodeRole, NodeSpec};
 use crate::spec::task::{GenericResource, Platform};
-use crate::{ClusterTime, NetworkId, NodeId, SessionId};
+use crate::{ClusterTime, NetworkId, NodeId, SessionId, Timestamp};
 
 /// What a node reports about its host. Each [`OpenSession`](crate::OpenSession) replaces the whole
 /// description; it is empty until the first one.
@@ -106,7 +106,7 @@ pub struct Node {
     pub manager_key: Vec<u8>,
     /// When the node was last demoted, or its manager got a new key. Earlier manager certificates are
     /// refused, unless they are for that key.
-    pub revoked_at: Option<ClusterTime>,
+    pub revoked_at: Option<Timestamp>,
     /// Its present session; `None` before the first.
     pub session: Option<NodeSession>,
     /// Its address on each network it takes part in.

@@ -16,7 +16,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
-use swarm_types::{RequestId, ServiceId, Timestamp};
+use swarm_types::{ClusterTime, RequestId, ServiceId, Timestamp};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
@@ -63,8 +63,10 @@ pub struct Read {
     pub spec_version: u64,
     /// The write it comes from.
     pub mark: Mark,
-    /// When that was, as the managers have it.
-    pub written_at: Timestamp,
+    /// When that was, by the cluster's clock.
+    pub written_at: ClusterTime,
+    /// The same by the leader's wall clock.
+    pub shown_at: Timestamp,
 }
 
 /// A connection to one manager, made when first needed and again after it broke.
@@ -185,12 +187,13 @@ fn spec(name: &str, mark: Mark) -> ServiceSpec {
 
 fn read(service: Option<v1::Service>) -> Option<Read> {
     let service = service?;
-    let meta = service.meta?;
+    let meta: swarm_types::Meta = field::part(service.meta, "meta").ok()?;
     let named = service.spec?.annotations?;
     Some(Read {
         id: field::id(&service.id, "id").ok()?,
         spec_version: meta.spec_version,
-        written_at: Timestamp(meta.updated_at_ns),
+        written_at: meta.updated_at,
+        shown_at: meta.wall_updated_at(),
         mark: Mark(named.labels.get(LABEL)?.parse().ok()?),
         name: named.name,
     })

@@ -158,10 +158,17 @@ impl Node {
             let _ = fs::remove_dir_all(state);
         }
         close_pool(&self.dir().join("state"));
+        self.lose_uptime();
         let run = self.dir().join("run");
         testbed::unmount_below(&run);
         fs::remove_dir_all(&run).unwrap_or_else(|why| panic!("remove {run:?}: {why}"));
         self.start_daemon();
+    }
+
+    /// Leaves a stopped manager only the wall clock to tell how long it was off, as a reboot does.
+    pub fn lose_uptime(&self) {
+        // A worker has no such file.
+        let _ = fs::remove_file(self.dir().join("state/raft/clock"));
     }
 
     /// Moves the run directories of daemon and containerd into memory, where a real host has them.

@@ -106,7 +106,7 @@ pub fn standby(node: NodeId) -> StandbyCopy {
         snapshot: "b".to_owned(),
         round_started_at: ClusterTime::default(),
         taken_at: ClusterTime::default(),
-        clock_ahead: std::time::Duration::ZERO,
+        clock_ahead: Default::default(),
     }
 }
 

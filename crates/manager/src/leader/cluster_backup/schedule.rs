@@ -180,7 +180,7 @@ mod tests {
         let last = SavedBackup {
             snapshot: "a".into(),
             taken_at: START,
-            clock_ahead: Duration::ZERO,
+            clock_ahead: Default::default(),
             content_hash: 1,
             keys_hash: 1,
         };

@@ -1,7 +1,6 @@
 //! Runs the planner on a copy of the state, with nodes that start and stop each task at once.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use swarm_state::{Snapshot, State};
 use swarm_types::fault::NodeFault;
@@ -73,7 +72,7 @@ impl Simulation {
         let entry = Entry {
             level: view.level(),
             at: self.now,
-            clock_ahead: Duration::ZERO,
+            clock_ahead: Default::default(),
             groups,
             check: None,
         };

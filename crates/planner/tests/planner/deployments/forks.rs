@@ -13,7 +13,7 @@ use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
 use swarm_types::volume_policy::{
     BACKUP_SCHEDULE_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL,
 };
-use swarm_types::{ClockReading, NetworkId, NodeId, OperationId, Stacks};
+use swarm_types::{NetworkId, NodeId, OperationId, Stacks};
 
 use super::admission::as_deployer;
 use super::builds::{assert_build, built};
@@ -324,7 +324,7 @@ fn tasks_do_not_start_empty_after_a_failed_copy() {
     fork(&mut rig, files("f"));
     let view = rig.world.view();
     let copy = view.volume_by_name("f_data").unwrap().operation().unwrap();
-    let clock = ClockReading { now: rig.world.now, ahead: Duration::ZERO };
+    let clock = rig.world.clock();
     let failed = JobReport::Failed(OperationFault::NotAllSaved);
 
     for change in report_job(&view, copy.node, copy.id, &failed, &mut rig.ids, clock).changes {

@@ -186,7 +186,7 @@ fn backup_is_restored_on_the_standby_node_if_that_can_take_it() {
             snapshot: String::new(),
             round_started_at: rig.world.now,
             taken_at: rig.world.now,
-            clock_ahead: Duration::ZERO,
+            clock_ahead: Default::default(),
         });
         rig.world.change(Change::SetVolumeActivity(volume.id, Box::new(activity)));
         change(&mut rig.world, standby);
@@ -228,7 +228,7 @@ fn add_standby_copy(rig: &mut Rig, taken_at: ClusterTime) -> (NodeId, CopyId) {
         snapshot: String::new(),
         round_started_at: taken_at,
         taken_at,
-        clock_ahead: Duration::ZERO,
+        clock_ahead: Default::default(),
     });
     rig.world.change(Change::SetVolumeActivity(volume.id, Box::new(activity)));
     (node, id)

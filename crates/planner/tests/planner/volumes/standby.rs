@@ -220,6 +220,21 @@ fn newer_backup_is_preferred_to_a_standby_copy_while_the_clock_is_ahead() {
 }
 
 #[test]
+fn newer_standby_copy_is_preferred_to_a_backup_while_the_clock_is_behind() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.world.clock_behind = 3600 * SECOND;
+    rig.warm_up();
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+
+    rig.wait(60 * SECOND);
+    rig.label("pg", STANDBY_LABEL, "24h").expect("it is valid");
+    rig.finish();
+
+    assert!(rig.activity("pg").standby_unless_older().is_some());
+}
+
+#[test]
 fn standby_rounds_go_on_beside_operations_that_keep_the_current_copy() {
     for kind in [Backup, Check, RestoreAs] {
         let mut rig = replicated();

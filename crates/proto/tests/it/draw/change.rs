@@ -34,7 +34,7 @@ fields! {
     }
     AssignTask { task, node, primary, outlives_primary, generic, volumes, message }
     ObserveTask { task, node, session, status }
-    SnapshotHeader { applied, at, hash }
+    SnapshotHeader { applied, at, clock_ahead, hash }
     AbortReason { status_code, refusal_code, message }
     Origin { caller, command, run, is_deployer }
     PastChange { index, at, origin, object, before, merged }

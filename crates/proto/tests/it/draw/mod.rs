@@ -170,6 +170,12 @@ impl Draw for Duration {
     }
 }
 
+impl Draw for swarm_types::ClockOffset {
+    fn draw(from: &mut Choices) -> Self {
+        Self(from.draw())
+    }
+}
+
 impl Draw for ClusterTime {
     fn draw(from: &mut Choices) -> Self {
         Self(from.draw())

@@ -41,8 +41,9 @@ use super::{Choices, Draw, cases, fields};
 fields! {
     Meta {
         version, spec_version, decided_version, created_at, updated_at, created_ahead_secs,
-        updated_ahead_secs
+        updated_ahead_secs, offsets
     }
+    ClockReading { now, ahead }
     Cluster {
         internal_root, acme_account, is_drill, former_unmanaged_volumes, restored, backup_requests,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,

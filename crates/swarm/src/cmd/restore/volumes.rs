@@ -48,7 +48,7 @@ pub(super) async fn restore(
 ) -> anyhow::Result<()> {
     let volumes = client.cluster_volumes(Linearizable).await?.value;
     let records = Vec::from_iter(volumes.iter().map(recorded));
-    let written_at = point.written_at.wall(client.cluster().await?.clock_ahead);
+    let written_at = client.cluster().await?.meta.wall_time(point.written_at);
     let written_at = UNIX_EPOCH + Duration::from_nanos(written_at.0.unsigned_abs());
     let mut failed = Vec::new();
     let listing = list(root, newest, &volumes, &mut failed).await?;

@@ -10,7 +10,7 @@ use history::op::Mark;
 use history::{Answer, Manager, Read};
 use netns_test::Cluster;
 use node_test::{DEADLINE, until};
-use swarm_types::{IdSource, RequestId, ServiceId, Timestamp};
+use swarm_types::{ClusterTime, IdSource, RequestId, ServiceId, Timestamp};
 use tokio::runtime::{Builder, Runtime};
 
 const NODES: [&str; 3] = ["m1", "m2", "m3"];
@@ -73,10 +73,12 @@ impl World {
     }
 
     /// When an object that is created now is said to be written.
-    fn stamp(&self, name: &str) -> Timestamp {
+    fn stamp(&self, name: &str) -> (ClusterTime, Timestamp) {
         let id = self.create(&NODES.map(str::to_owned).each_ref(), name);
         until("the object is read", || {
-            self.read("m1", id)?.map(|read| read.written_at).ok_or_else(|| "none".to_owned())
+            self.read("m1", id)?
+                .map(|read| (read.written_at, read.shown_at))
+                .ok_or_else(|| "none".to_owned())
         })
     }
 
@@ -192,18 +194,20 @@ fn a_repeated_write_is_done_once_by_whichever_manager() {
 /// Runs in which clocks jump stand on this.
 #[test]
 #[ignore = "needs root"]
-fn daemons_read_the_clock_that_jumps_and_the_log_never_goes_back() {
+fn daemons_read_the_clock_that_jumps_and_the_log_counts_elapsed_time() {
     let world = World::new();
     let nemesis = Nemesis::new(&world.cluster, 3, 4);
     let begun = Timestamp::now();
     let jump = Duration::from_secs(JUMP.unsigned_abs());
-    assert!(world.stamp("now").since(begun) < jump);
+    let (first, shown) = world.stamp("now");
+    assert!(shown.since(begun) < jump);
 
     NODES.iter().for_each(|node| nemesis.set_clock(node, JUMP));
-    let ahead = world.stamp("ahead");
+    let (ahead, shown) = world.stamp("ahead");
     NODES.iter().for_each(|node| nemesis.set_clock(node, 0));
-    let back = world.stamp("back");
+    let (back, _) = world.stamp("back");
 
-    assert!(ahead.since(begun) >= jump, "{begun:?}, then {ahead:?}");
-    assert!(back >= ahead && back.since(ahead) < jump, "{ahead:?}, then {back:?}");
+    assert!(shown.since(begun) >= jump, "{begun:?}, then {shown:?}");
+    assert!(first <= ahead && ahead <= back, "{first:?}, {ahead:?}, {back:?}");
+    assert!(back.since(first) < jump, "{first:?}, then {back:?}");
 }

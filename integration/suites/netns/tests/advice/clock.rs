@@ -62,6 +62,7 @@ fn advice_about_overdue_backups_saves_the_data() {
     let key = keys.next().unwrap().unwrap().path();
     fs::rename(&key, &away).unwrap();
     assert!(Command::new("mkfifo").arg(&key).status().unwrap().success());
+    node.lose_uptime();
     node.set_clock(3 * DAY);
     node.start_daemon();
     let doctor = || on(&node, "doctor");

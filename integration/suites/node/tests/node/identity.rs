@@ -114,6 +114,7 @@ fn certificates_are_renewed_and_the_first_ones_expire_while_all_runs_on() {
 pub(crate) fn back_after<const N: usize>(nodes: [&Node; N], ahead: Duration) {
     for node in nodes {
         let _ = node.stop_daemon();
+        node.lose_uptime();
         node.set_clock(ahead);
     }
     nodes.into_iter().for_each(Node::start_daemon);

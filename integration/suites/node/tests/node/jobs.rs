@@ -10,7 +10,7 @@ fn replicas(node: &Node) -> String {
 }
 
 /// Returns when the daemon leads again.
-fn restart(node: &Node) {
+pub(crate) fn restart(node: &Node) {
     node.kill_daemon();
     node.start_daemon();
     until("the manager leads", || {
@@ -106,8 +106,6 @@ fn scheduled_job_runs_when_due_and_on_demand() {
     }
 
     node.set_clock(Duration::from_secs(18 * 3600));
-    // Any change wakes the leader, which waits by a clock that does not jump.
-    let _ = node.swarm(&["service", "update", "--label-add", "a=b", "job"]).ok();
     let _ = node.history_when("the next run has completed", "job", |rows| {
         rows.len() == 2 && rows.iter().all(|row| row.current == "Complete")
     });
@@ -124,7 +122,7 @@ fn scheduled_job_runs_when_due_and_on_demand() {
     let in_two_hours = format!("0 {} * * *", (hours + 2) % 24);
     let _ = node.swarm(&["service", "update", "--schedule", &in_two_hours, "job"]).ok();
     let doctor = node.swarm(&["doctor"]);
-    assert!(doctor.stdout.contains("the cluster's clock is 1"), "{doctor}");
+    assert!(!doctor.stdout.contains("clock"), "{doctor}");
     // Shown times follow the wall clock, too.
     let _ = node.swarm(&["network", "create", "later"]).ok();
     let updated = node.swarm(&["service", "inspect", "--format", "{{.UpdatedAt}}", "job"]);
@@ -134,6 +132,5 @@ fn scheduled_job_runs_when_due_and_on_demand() {
         assert!(shown.duration_since(jiff::Timestamp::now()).as_secs().abs() < 600, "{shown}");
     }
     node.set_clock(Duration::from_secs(2 * 3600));
-    let _ = node.swarm(&["service", "update", "--label-add", "a=c", "job"]).ok();
     let _ = node.history_when("the run has started at its time", "job", |rows| rows.len() == 4);
 }

@@ -9,6 +9,7 @@ mod apps;
 mod backup_owner;
 mod backup_repository;
 mod backups;
+mod clock_steps;
 mod containers;
 mod crashes;
 mod damage;
