@@ -155,7 +155,8 @@ fn last_line(deployment: &DeploymentView) -> String {
             let retained = Vec::from_iter(retained.map(|it| it.name.as_str())).join(", ");
             format!(
                 "{subject} failed and was not rolled back for {retained}: see {inspect}. If the \
-                 earlier image can read what the new one wrote, run `swarm stack rollback {}`",
+                 earlier image can read what the new one wrote, run `swarm stack rollback \
+                 --allow-downgrade {}`",
                 rollback_arguments(stack, deployment.undo_revision)
             )
         }
@@ -421,7 +422,8 @@ mod tests {
             "service db was not rolled back: volume pg may have changed since pg:17 started",
             "job migrate has already run, and its work is not undone",
             "Revision 8 of stack shop failed and was not rolled back for db: see `swarm service ps \
-             app`. If the earlier image can read what the new one wrote, run `swarm stack rollback shop`",
+             app`. If the earlier image can read what the new one wrote, run `swarm stack rollback \
+             --allow-downgrade shop`",
         ];
         assert_eq!(result(&failed), expected);
     }

@@ -215,6 +215,8 @@ pub struct Client {
     allow_second_writer: bool,
     /// A service update counts as an explicit request for its image.
     allow_older_image: bool,
+    /// An older image of a database may start on files that a newer one has changed.
+    allow_downgrade: bool,
     /// The command that all changes are part of, for the changelog.
     command: Option<AsciiMetadataValue>,
     /// Whether the node is on another host.
@@ -268,6 +270,7 @@ impl Client {
             allow_port_conflict: false,
             allow_second_writer: false,
             allow_older_image: false,
+            allow_downgrade: false,
             command: None,
             is_remote: false,
             remote_host: None,
@@ -329,10 +332,17 @@ impl Client {
     }
 
     /// The same client, but its update of a service starts the image even on files that a newer image has
-    /// changed.
+    /// changed. A database also needs [`Self::allowing_downgrades`].
     #[must_use]
     pub fn allowing_older_image(&self, allow: bool) -> Self {
         Self { allow_older_image: allow, ..self.clone() }
+    }
+
+    /// The same client, but its changes may start an older image of a database on files that a newer one has
+    /// changed.
+    #[must_use]
+    pub fn allowing_downgrades(&self, allow: bool) -> Self {
+        Self { allow_downgrade: allow, ..self.clone() }
     }
 
     /// The same connection, whose changes the changelog shows as one run of `command`.

@@ -125,6 +125,7 @@ impl Client {
                 request_id: request_id(),
                 spec: Some(spec.into()),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_downgrade: self.allow_downgrade,
                 allow_second_writer: self.allow_second_writer,
                 like: like.map(field::put_id),
             };
@@ -154,6 +155,7 @@ impl Client {
                 spec_version: service.meta.spec_version,
                 spec: Some(spec.into()),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_downgrade: self.allow_downgrade,
                 allow_second_writer: self.allow_second_writer,
                 allow_older_image: self.allow_older_image,
             };
@@ -178,6 +180,7 @@ impl Client {
                 id: field::put_id(service.id),
                 spec_version: service.meta.spec_version,
                 allow_port_conflict: self.allow_port_conflict,
+                allow_downgrade: self.allow_downgrade,
                 allow_second_writer: self.allow_second_writer,
             };
             let answer = call!(self.control().rollback_service(request))?;

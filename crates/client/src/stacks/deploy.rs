@@ -154,13 +154,15 @@ impl Client {
                 dry_run: mode == WriteMode::DryRun,
                 stack_version: mode.stack_version(),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_downgrade: self.allow_downgrade,
             };
             outcome(call!(self.control().deploy_stack(request), mode.into())?)
                 .map_err(|it| self.unreadable(it))
         })
     }
 
-    /// Returns a stack to a revision; without one, to the newest completed one with other specs.
+    /// Returns a stack to a revision; without one, to the state before its last release. A repeat joins the
+    /// running rollback.
     ///
     /// # Errors
     ///
@@ -181,6 +183,7 @@ impl Client {
                 dry_run: mode == WriteMode::DryRun,
                 stack_version: mode.stack_version(),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_downgrade: self.allow_downgrade,
             };
             outcome(call!(self.control().rollback_stack(request), mode.into())?)
                 .map_err(|it| self.unreadable(it))

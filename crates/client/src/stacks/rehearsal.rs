@@ -244,6 +244,7 @@ impl Client {
                 stack: Some(stack.into()),
                 options: Some(options.into()),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_downgrade: self.allow_downgrade,
                 ..Default::default()
             };
             let request = v1::RehearseReleaseRequest {

@@ -65,7 +65,10 @@ impl Client {
     fn read_choice(&self, answer: Option<Answer>) -> Result<Choice, RestoreError> {
         let choice = match answer {
             Some(Answer::Choice(choice)) => Some(choice),
-            Some(Answer::NoChoice(NoChoice { message, needs_node })) => {
+            Some(Answer::NoChoice(NoChoice { message, is_restored: true, .. })) => {
+                return Err(RestoreError::Restored { message });
+            }
+            Some(Answer::NoChoice(NoChoice { message, needs_node, .. })) => {
                 return Err(RestoreError::NoChoice { message, needs_node });
             }
             Some(Answer::Unread(_)) | None => None,

@@ -22,6 +22,12 @@ pub enum RestoreError {
         /// A volume's node did not answer, and the user may name another one.
         needs_node: bool,
     },
+    /// The stack was restored after the release that the request would undo.
+    #[error("{message}")]
+    Restored {
+        /// Says so, for the user.
+        message: String,
+    },
     /// Some protected volumes have no state for the target.
     #[error(
         "found no snapshot from that time for {}: choose another time from `{}`, or add --partial \

@@ -128,6 +128,7 @@ impl Control {
             allow_port_conflict,
             allow_second_writer: false,
             allow_older_image: false,
+            allow_downgrade: false,
         }
     }
 

@@ -12,7 +12,9 @@ use swarm_planner::{
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, PlannedObject, ReleaseStage, RolloutState};
+use swarm_types::object::deployment::{
+    DeployAction, DeploymentState, PlannedObject, ReleaseStage, RolloutState,
+};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId, Timestamp};
@@ -60,7 +62,8 @@ impl Control {
         let options: DeployOptions = field::part(deploy.options, "options").map_err(invalid)?;
         let stack: StackSpec = field::part(deploy.stack, "stack").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
-        let policy = self.conflict_policy(deploy.allow_port_conflict);
+        let mut policy = self.conflict_policy(deploy.allow_port_conflict);
+        policy.allow_downgrade = deploy.allow_downgrade;
         let submission = |view: &Snapshot, origin| {
             check_version(view, &stack.name, deploy.stack_version)?;
             Ok(Submission::Deploy(stack.clone(), options, origin))
@@ -78,7 +81,8 @@ impl Control {
     ) -> Result<v1::DeployStackResponse, Status> {
         let stack = &*rollback.stack;
         let deadline = Duration::from_nanos(rollback.progress_deadline_ns);
-        let policy = self.conflict_policy(rollback.allow_port_conflict);
+        let mut policy = self.conflict_policy(rollback.allow_port_conflict);
+        policy.allow_downgrade = rollback.allow_downgrade;
         let submission = |view: &Snapshot, origin| {
             check_version(view, stack, rollback.stack_version)?;
             let target = match rollback.revision {
@@ -92,7 +96,15 @@ impl Control {
         let snapshot = self.view(false).await?.snapshot;
         let version = stack_version(&snapshot, stack);
         let terms = Terms { dry_run: rollback.dry_run, policy, reviewed: None };
-        let response = self.release(request, snapshot, &terms, &[], &submission).await?;
+        let mut response = self.release(request, snapshot, &terms, &[], &submission).await?;
+        // The planner has left the work to a rollback that was running, and may have ended by now.
+        if response.deployment.is_none() && !rollback.dry_run {
+            let view = self.core.raft.snapshot();
+            let last = view.deployments_of(stack).last();
+            let running =
+                last.filter(|it| it.is_rollback && it.status.state != DeploymentState::Completed);
+            response.deployment = running.map(|it| (&deployment_view(&view, it)).into());
+        }
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 

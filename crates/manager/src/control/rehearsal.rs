@@ -93,7 +93,8 @@ impl Control {
         let deploy = release.deploy.unwrap_or_default();
         let options: DeployOptions = field::part(deploy.options, "options").map_err(invalid)?;
         let stack: StackSpec = field::part(deploy.stack, "stack").map_err(invalid)?;
-        let policy = self.conflict_policy(deploy.allow_port_conflict);
+        let mut policy = self.conflict_policy(deploy.allow_port_conflict);
+        policy.allow_downgrade = deploy.allow_downgrade;
         let images = ImageReadings::new();
         let binds = ReplacedBinds::new();
         let mut readings = Readings::default();

@@ -17,6 +17,7 @@ impl Control {
         let id = request.created();
         let mut policy = self.conflict_policy(new.allow_port_conflict);
         policy.allow_second_writer = new.allow_second_writer;
+        policy.allow_downgrade = new.allow_downgrade;
         let spec = field::part(new.spec, "spec").map_err(invalid)?;
         let v1::UpdateServiceResponse { service, warnings, revision } =
             self.write_service(request, id, Submission::CreateService(id, spec), &policy).await?;
@@ -33,6 +34,7 @@ impl Control {
         let submission = Submission::UpdateService(id, update.spec_version, spec);
         let mut policy = self.conflict_policy(update.allow_port_conflict);
         policy.allow_second_writer = update.allow_second_writer;
+        policy.allow_downgrade = update.allow_downgrade;
         policy.allow_older_image = update.allow_older_image;
         self.write_service(request, id, submission, &policy).await
     }
@@ -46,6 +48,7 @@ impl Control {
         let submission = Submission::RollBackService(id, rollback.spec_version);
         let mut policy = self.conflict_policy(rollback.allow_port_conflict);
         policy.allow_second_writer = rollback.allow_second_writer;
+        policy.allow_downgrade = rollback.allow_downgrade;
         self.write_service(request, id, submission, &policy).await
     }
 

@@ -9,6 +9,7 @@ use swarm_planner::{EarlierSpec, RollbackTarget};
 use swarm_proto::records::decode_object;
 use swarm_state::{ChangelogEntry, Snapshot};
 use swarm_types::object::deployment::VersionChange;
+use swarm_types::object::revision::RevisionKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, ObjectId, PastChange, Timestamp};
 use tonic::Status;
@@ -40,6 +41,12 @@ pub(super) fn rollback_target(
         let after = service_spec(&entry.after);
         let Some(spec) = after.as_ref().or(before.as_ref()) else { continue };
         if spec.annotations.stack() != stack {
+            continue;
+        }
+        // `docker service rollback` is not a deploy, and undoing it would bring the failed release back.
+        let mut revisions =
+            view.service_by_name(&spec.annotations.name).into_iter().flat_map(|it| &it.revisions);
+        if revisions.any(|it| it.index == change.index && it.kind == RevisionKind::Rollback) {
             continue;
         }
         // The changelog is read backwards, and this call belongs to an earlier deploy.

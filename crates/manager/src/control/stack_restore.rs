@@ -84,8 +84,12 @@ impl Control {
 }
 
 fn response(plan: &StackRestorePlan, stack_version: u64) -> v1::RestoreStackResponse {
-    let changed = plan.rollback.objects.iter().filter(|it| it.action != DeployAction::Keep);
-    let objects = changed.map(|it| PlannedObject::new(&it.kind, &it.name, it.action));
+    let is_listed =
+        |it: &&PlannedObject| it.action != DeployAction::Keep || !it.held_back.is_empty();
+    let objects = plan.rollback.objects.iter().filter(is_listed).map(|it| PlannedObject {
+        held_back: it.held_back.clone(),
+        ..PlannedObject::new(&it.kind, &it.name, it.action)
+    });
     v1::RestoreStackResponse {
         revision: plan.revision,
         objects: objects.map(|it| v1::PlannedObject::from(&it)).collect(),

@@ -62,6 +62,7 @@ fn answer(view: &Snapshot, request: &ChoiceRequest, is_final: bool, caller: &Cal
         Err(error) => Answer::NoChoice(NoChoice {
             message: error.to_string(),
             needs_node: matches!(error, ChoiceError::HomeSilent(_)),
+            is_restored: matches!(error, ChoiceError::RestoredSince { .. }),
         }),
     }
 }

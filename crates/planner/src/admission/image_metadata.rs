@@ -15,6 +15,7 @@ use swarm_types::{Change, IdSource, Sensitive, Service};
 use super::{AdmissionContext, Rejection, Submission, screen, spec};
 use crate::deployment::{BindRestarts, DeployDraft, images};
 use crate::facts::known_image::is_paused_unread;
+use crate::review::conflicts::ConflictPolicy;
 
 /// For each image reference, its metadata, or why the manager could not read it.
 pub type ImageReadings = BTreeMap<String, Result<ImageMetadata, String>>;
@@ -84,8 +85,10 @@ fn draft(
             for service in &mut stack.services {
                 attach(cx, &mut service.spec);
             }
-            DeployDraft::new(cx.view, &stack, &options, BindRestarts::default(), ids, cx.now)?
-                .changes()
+            // Whether an image is a database's is only known once it has been read.
+            let policy = ConflictPolicy { allow_downgrade: true, ..cx.policy.clone() };
+            let binds = BindRestarts::default();
+            DeployDraft::new(cx.view, &stack, &options, &policy, binds, ids, cx.now)?.changes()
         }
         Submission::CreateNetwork(..)
         | Submission::RollBackService(..)

@@ -40,6 +40,7 @@ pub use rights::authorize_write;
 pub use spec::{Submitted, admit_spec};
 
 use crate::admission::refusal::{InvalidRequest, RequestConflict, UnsupportedRequest};
+use crate::deployment::previous::RollbackRequest;
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
@@ -167,18 +168,18 @@ fn plan(
     match submission {
         Submission::Deploy(stack, options, origin) => deploy(cx, stack, &options, origin, ids),
         Submission::RollBackStack(stack, target, deadline, origin) => {
-            let (release, header) =
-                draft_rollback(cx.view, &stack, target, deadline, origin, ids, cx.now)?;
+            let request = RollbackRequest { origin, deadline, policy: cx.policy };
+            let (release, header) = draft_rollback(cx.view, &stack, target, request, ids, cx.now)?;
             screen(cx, &release.all_changes())?;
             check_deployment(cx, release.finish(header, cx.policy)?)
         }
         Submission::CreateNetwork(id, spec) => Write::create_network(id, spec).review(cx),
-        Submission::CreateService(id, spec) => Write::create_service(cx.view, id, spec).review(cx),
+        Submission::CreateService(id, spec) => Write::create_service(cx, id, spec)?.review(cx),
         Submission::UpdateService(id, version, spec) => {
             Write::update_service(cx, service_at(cx.view, id, version)?, spec)?.review(cx)
         }
         Submission::RollBackService(id, version) => {
-            Write::roll_back_service(cx, service_at(cx.view, id, version)?).review(cx)
+            Write::roll_back_service(cx, service_at(cx.view, id, version)?)?.review(cx)
         }
     }
 }
@@ -200,7 +201,7 @@ fn deploy(
         warnings.extend(image_metadata::attach(cx, &mut service.spec));
     }
     let binds = BindRestarts::of(cx.view, &stack, cx.caller, cx.binds);
-    let mut draft = DeployDraft::new(cx.view, &stack, options, binds, ids, cx.now)?;
+    let mut draft = DeployDraft::new(cx.view, &stack, options, cx.policy, binds, ids, cx.now)?;
     let effect = screen(cx, &draft.changes())?;
     draft.copy_data(&effect.after, cx.caller, ids, cx.now)?;
     warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);

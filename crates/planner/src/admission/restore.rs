@@ -71,7 +71,8 @@ pub fn admit_restore(
     let StackRestoreRequest { id, mut stack, force, .. } = request;
     let name = stack.name.clone();
     let mut warnings = Vec::from_iter(drop_lost_revision(view, &mut stack));
-    let rollback = plan_specs(view, id, &stack, ids, cx.now)?;
+    let restored = targets.iter().map(|(volume, _)| volume.name().to_owned()).collect();
+    let rollback = plan_specs(view, id, &stack, restored, ids, cx.now)?;
     screen(cx, &rollback.changes)?;
     let rollback = check_deployment(cx, rollback)?;
     let rolls_back = rollback.changes.iter().any(|it| matches!(it, Change::ReviseService(..)));

@@ -1,6 +1,5 @@
 //! Submissions that write one service or network, outside a deployment.
 
-use swarm_state::Snapshot;
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{RunState, UpdateState, UpdateStatus};
 use swarm_types::spec::network::NetworkSpec;
@@ -12,8 +11,11 @@ use super::refusal::{RequestConflict, UnsupportedRequest};
 use super::{AdmissionContext, Rejection, screen};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{DeployPlan, is_revival, is_stack_stopped, stays_stopped};
+use crate::orchestrate::service_rollback::ServiceRollback;
 use crate::review::conflicts;
+use crate::review::refusal::SpecConflict;
 use crate::volumes::declaration::Declarer;
+use crate::volumes::downgrade::Downgrade;
 use crate::volumes::images::{
     order_again, release_warning, return_warning, unrecorded_return_warning,
 };
@@ -43,7 +45,17 @@ impl Write {
         write
     }
 
-    pub(super) fn create_service(view: &Snapshot, id: ServiceId, spec: ServiceSpec) -> Self {
+    pub(super) fn create_service(
+        cx: AdmissionContext<'_>,
+        id: ServiceId,
+        spec: ServiceSpec,
+    ) -> Result<Self, Rejection> {
+        let view = cx.view;
+        let command = match spec.annotations.stack() {
+            "" => "swarm service create --allow-downgrade ...".to_owned(),
+            stack => format!("swarm stack deploy --allow-downgrade -c FILE {stack}"),
+        };
+        check_downgrade(cx, &spec, |_| command)?;
         let service = Service::new(id, spec);
         // A new service of a stopped stack stays stopped until `swarm stack start`. The job of
         // `swarm run --like` or `swarm debug` runs at once.
@@ -54,7 +66,7 @@ impl Write {
         if waits {
             write.changes.push(Change::SetRunState(id, RunState::Stopped));
         }
-        write
+        Ok(write)
     }
 
     /// Replaces the spec. That also restarts a service whose restart policy has given up, and lets an older
@@ -66,9 +78,12 @@ impl Write {
     ) -> Result<Self, Rejection> {
         may_update(&stored.spec, &spec).map_err(UnsupportedRequest::Update)?;
         check_run(stored, &spec)?;
+        let names_image = cx.policy.allow_older_image;
+        if names_image || spec.image() != stored.spec.image() {
+            check_downgrade(cx, &spec, |it| it.update_command())?;
+        }
         let mut write = Self::of_stored(stored);
-        let image_order =
-            if cx.policy.allow_older_image { order_again(cx.view, stored, &spec) } else { None };
+        let image_order = if names_image { order_again(cx.view, stored, &spec) } else { None };
         // The user counts on an automatic rollback, which is impossible once a new image has written to the
         // data.
         if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
@@ -87,15 +102,30 @@ impl Write {
         Ok(write)
     }
 
-    pub(super) fn roll_back_service(cx: AdmissionContext<'_>, stored: &Service) -> Self {
+    pub(super) fn roll_back_service(
+        cx: AdmissionContext<'_>,
+        stored: &Service,
+    ) -> Result<Self, Rejection> {
         let mut write = Self { declares_volumes: false, ..Self::of_stored(stored) };
         if let Some(earlier) = stored.previous_spec() {
+            let name = &stored.spec.annotations.name;
+            if earlier.image() != stored.spec.image() {
+                // Unlike Docker's API, `swarm service rollback` never undoes a rollback.
+                check_downgrade(cx, earlier, |downgrade| {
+                    if stored.is_rolled_back() {
+                        return downgrade.update_command();
+                    }
+                    format!("swarm service rollback --allow-downgrade {name}")
+                })?;
+            }
             write.data_warnings.extend(return_warning(cx.view, stored, earlier));
             write.data_warnings.extend(unrecorded_return_warning(cx.view, stored, earlier));
         }
         let status = UpdateStatus::new(UpdateState::RollbackStarted, cx.now);
-        write.changes.push(Change::RollbackService(stored.id, Box::new(status)));
-        write
+        let rollback = ServiceRollback::of(stored, status);
+        write.changes = rollback.changes;
+        write.data_warnings.extend(rollback.warnings);
+        Ok(write)
     }
 
     /// Takes the steps of admission that look at the effect of the changes.
@@ -120,6 +150,17 @@ impl Write {
             ..DeployPlan::default()
         })
     }
+}
+
+/// Refuses to start an older database on newer files. `command` names the request that would allow it.
+fn check_downgrade(
+    cx: AdmissionContext<'_>,
+    spec: &ServiceSpec,
+    command: impl FnOnce(&Downgrade<'_>) -> String,
+) -> Result<(), Rejection> {
+    let Some(downgrade) = cx.policy.downgrade(cx.view, spec) else { return Ok(()) };
+    let why = downgrade.refusal(&command(&downgrade));
+    Err(Rejection::conflict(SpecConflict::Downgrade { why }))
 }
 
 /// Refuses `swarm service run` of a stopped job, which would otherwise run at some later start.

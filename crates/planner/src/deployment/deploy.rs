@@ -31,7 +31,9 @@ use crate::facts::slots::{ServiceSlots, has_stopped_slot};
 use crate::facts::stack::{is_same_release, newest, services_of};
 use crate::fork;
 use crate::review::conflicts::ConflictPolicy;
+use crate::review::refusal::SpecConflict;
 use crate::volumes::declaration::Declarer;
+use crate::volumes::downgrade::Downgrade;
 use crate::volumes::images::{order_again, release_warning};
 
 /// A service of the compose files, with the stored service of the same name.
@@ -58,6 +60,7 @@ impl<'v> DeployDraft<'v> {
         view: &'v Snapshot,
         stack: &'v StackSpec,
         options: &DeployOptions,
+        policy: &ConflictPolicy,
         binds: BindRestarts,
         ids: &mut IdSource,
         now: ClusterTime,
@@ -69,7 +72,11 @@ impl<'v> DeployDraft<'v> {
         let with_objects = view.after(&release.objects.changes)?;
         let mut candidates = Vec::new();
         for file in &stack.services {
-            candidates.push(Candidate::of(&release, &with_objects, file)?);
+            let candidate = Candidate::of(&release, &with_objects, file)?;
+            match policy.downgrade(view, &candidate.spec) {
+                Some(downgrade) => candidate.hold_back(&mut release, &downgrade, options)?,
+                None => candidates.push(candidate),
+            }
         }
         // `move_to` is the target of `--move-without-data`, and empty for a service that stays.
         let moves =
@@ -139,7 +146,13 @@ impl<'v> DeployDraft<'v> {
             });
         }
         let provenance = stack.provenance.clone();
-        let header = Header { origin, provenance, target_revision: None, progress_deadline };
+        let header = Header {
+            origin,
+            provenance,
+            target_revision: None,
+            progress_deadline,
+            is_repeat: false,
+        };
         let versions = release.objects.versions.clone();
         let mut plan = release.finish(header, policy)?;
         for service in plan.objects.iter_mut().filter(|it| it.kind == "service") {
@@ -346,6 +359,31 @@ impl<'a> Candidate<'a> {
             candidate.replace_tasks();
         }
         Ok(candidate)
+    }
+
+    /// Leaves a database on its current spec. The deploy is refused if there is none.
+    fn hold_back(
+        &self,
+        release: &mut Release<'_>,
+        downgrade: &Downgrade<'_>,
+        options: &DeployOptions,
+    ) -> Result<(), DeployError> {
+        let name = &self.spec.annotations.name;
+        // Only `swarm up` starts ended services again.
+        let command = if options.run_ended {
+            "swarm up --allow-downgrade".to_owned()
+        } else {
+            format!("swarm stack deploy --allow-downgrade -c FILE {}", release.stack)
+        };
+        let Some(present) = self.present else {
+            let reason = SpecConflict::Downgrade { why: downgrade.refusal(&command) };
+            return Err(DeployError::conflict(format!("service {name}"), reason));
+        };
+        release.hold_back(name, downgrade, &command);
+        if present.is_stopped() {
+            release.changes.push(Change::SetRunState(present.id, RunState::Starting));
+        }
+        Ok(())
     }
 
     /// Whether the service exists and the deploy may leave some of its tasks running. The placement is ignored,

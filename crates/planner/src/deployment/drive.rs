@@ -34,6 +34,7 @@ use super::health::{Health, Verdict};
 use super::request_watch::{self, Look, Phase};
 use super::{rollback, service_of};
 use crate::RequestSeries;
+use crate::facts::exposure::keep_narrower;
 use crate::facts::sidecars::has_yet_to_follow;
 use crate::facts::slots::restart::{stays_interrupted, was_cut_off};
 use crate::facts::stack::is_same_release;
@@ -227,7 +228,12 @@ impl<'v> Step<'v> {
         if service.is_stopped() && !self.is_any_rollback() {
             return Some(RolloutFault::ServiceStopped);
         }
-        let target_spec = if self.rolls_back() { &entry.before } else { &entry.spec };
+        let restored = entry.before.as_ref().filter(|_| self.rolls_back()).map(|before| {
+            let mut spec = before.clone();
+            keep_narrower(&mut spec, &service.spec);
+            spec
+        });
+        let target_spec = if self.rolls_back() { &restored } else { &entry.spec };
         let update = service.update_status();
         // A node has refused the earlier image, and the service has the newer one again.
         if self.rolls_back()

@@ -1,6 +1,7 @@
 //! Chooses the revision to which `swarm stack rollback` returns by default.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::Deployment;
@@ -8,9 +9,18 @@ use swarm_types::object::deployment::{DeployedService, DeploymentState};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
-use super::is_undone;
 use super::refusal::NoTarget;
 use super::restore::may_have_damaged_data;
+use super::{DeploymentOrigin, is_undone};
+use crate::review::conflicts::ConflictPolicy;
+
+/// The terms of a rollback that a user asks for.
+pub(crate) struct RollbackRequest<'a> {
+    pub(crate) origin: DeploymentOrigin,
+    /// How long it may make no progress.
+    pub(crate) deadline: Duration,
+    pub(crate) policy: &'a ConflictPolicy,
+}
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
 /// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no
@@ -32,9 +42,17 @@ pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployme
     let has_rotated_since = |revision: u64| {
         all.iter().any(|it| it.revision > revision && !it.versions.is_empty() && !is_undone(it))
     };
+    let mut newest_wanted = u64::MAX;
     for candidate in earlier.iter().copied().rev().filter(|it| has_completed(it)) {
+        if candidate.revision > newest_wanted {
+            continue;
+        }
         if has_rotated_since(candidate.revision) || !has_same_specs(candidate, last) {
             return Ok(Some(candidate));
+        }
+        // The releases that a user has undone must not return.
+        if candidate.is_rollback {
+            newest_wanted = candidate.target_revision;
         }
     }
     if has_completed(last) {

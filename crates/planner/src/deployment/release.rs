@@ -30,6 +30,7 @@ use crate::orchestrate::first_run::corrected_kind;
 use crate::review::conflicts::{Conflict, ConflictPolicy, Review, review};
 use crate::review::effect::{Effect, Files};
 use crate::volumes::declaration::Declarer;
+use crate::volumes::downgrade::Downgrade;
 use crate::volumes::writers::written;
 
 /// The changes of one stack that will be written together.
@@ -47,6 +48,8 @@ pub(crate) struct Release<'v> {
     pub(super) declared: BTreeSet<String>,
     /// `None` for a rollback, which declares no volumes.
     pub(super) declarer: Option<Declarer<'v>>,
+    /// The databases that don't get the requested spec, by name.
+    pub(super) held_back: BTreeMap<String, PlannedObject>,
 }
 
 /// The parts of a new deployment that do not follow from its changes.
@@ -56,6 +59,8 @@ pub(crate) struct Header {
     /// `Some` for a rollback; see [`Deployment::target_revision`].
     pub(super) target_revision: Option<u64>,
     pub(super) progress_deadline: Duration,
+    /// The request repeats the stack's last deployment, which is a rollback.
+    pub(super) is_repeat: bool,
 }
 
 impl<'v> Release<'v> {
@@ -74,7 +79,16 @@ impl<'v> Release<'v> {
             services: BTreeMap::new(),
             declared: BTreeSet::new(),
             declarer: None,
+            held_back: BTreeMap::new(),
         }
+    }
+
+    /// Leaves a database as it is, and tells the user. `command` would start the older image.
+    pub(super) fn hold_back(&mut self, name: &str, downgrade: &Downgrade<'_>, command: &str) {
+        let mut object = PlannedObject::new("service", name, DeployAction::Keep);
+        object.held_back = downgrade.refusal(command);
+        self.held_back.insert(name.to_owned(), object);
+        self.objects.warnings.push(downgrade.warning());
     }
 
     /// The service's entry in the stack's newest deployment, if that hasn't run to its end and its change is
@@ -233,6 +247,14 @@ impl<'v> Release<'v> {
                 self.keep(service);
             }
         }
+        if header.is_repeat && self.is_under_way() {
+            return Ok(DeployPlan {
+                objects: self.held_back.into_values().collect(),
+                warnings: self.objects.warnings.lines(),
+                target_revision: header.target_revision.unwrap_or_default(),
+                ..DeployPlan::default()
+            });
+        }
         let is_rollback = header.target_revision.is_some();
         if is_rollback {
             self.stay_stopped();
@@ -250,6 +272,7 @@ impl<'v> Release<'v> {
         for (entry, _) in self.services.values() {
             plan.objects.extend(planned(view, &after, entry));
         }
+        self.mark_held_back(&mut plan.objects);
         plan.data_effects.extend(data_effects::of(view, &after, &plan.objects));
         plan.data_effects.sort();
         plan.data_effects.dedup();
@@ -265,6 +288,23 @@ impl<'v> Release<'v> {
         self.await_started(&after);
         self.add_deployment(&mut plan, header, &after)?;
         Ok(plan)
+    }
+
+    /// Whether the running deployment has already written all that this one would.
+    fn is_under_way(&self) -> bool {
+        let mut actions = self.services.values().map(|(entry, _)| entry.action);
+        newest(self.view, self.stack).is_some_and(|last| last.status.state.is_active())
+            && actions.all(|action| matches!(action, DeployAction::Keep | DeployAction::Await))
+    }
+
+    fn mark_held_back(&self, objects: &mut Vec<PlannedObject>) {
+        for held in self.held_back.values() {
+            match objects.iter_mut().find(|it| it.kind == held.kind && it.name == held.name) {
+                Some(object) => object.held_back.clone_from(&held.held_back),
+                // The database has another name now, or was removed.
+                None => objects.push(held.clone()),
+            }
+        }
     }
 
     /// Refuses a rollback that removes the stack's last service, because the revisions would go with it.
@@ -315,6 +355,10 @@ impl<'v> Release<'v> {
             Some(DeploymentState::Completed) => true,
             // The automatic rollback has done the work of a manual one.
             Some(DeploymentState::RolledBack) => header.target_revision.is_some(),
+            // The failed database stays, so no deployment may report success in its place.
+            Some(DeploymentState::NotRolledBack | DeploymentState::Failed) => {
+                !self.held_back.is_empty()
+            }
             _ => false,
         }
     }

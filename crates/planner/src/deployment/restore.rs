@@ -25,7 +25,7 @@ use swarm_types::{
     Task, Timestamp, Volume,
 };
 
-use super::previous::is_failed_release;
+use super::previous::{RollbackRequest, is_failed_release};
 use super::refusal::NoTarget;
 use super::release::Release;
 use super::rollback::{Resolved, draft_resolved, earlier_spec};
@@ -65,7 +65,10 @@ fn with_specs(
     let view = builder.view;
     let now = builder.now;
     let switched = view.after(&switch.changes)?;
-    let plan = plan_specs(&switched, operation.id, restore, builder.ids(), now)?;
+    let is_part =
+        |volume: &Volume| volume.stack_restore().is_some_and(|it| it.name == restore.name);
+    let restored = view.volumes().filter(|it| is_part(it)).map(|it| it.name().to_owned()).collect();
+    let plan = plan_specs(&switched, operation.id, restore, restored, builder.ids(), now)?;
     // An older image may only start on a volume if a user has asked for it, so record the restore's user as the
     // author of these changes.
     let origin = Origin {
@@ -86,11 +89,12 @@ fn with_specs(
     Ok(switch)
 }
 
-/// The rollback for a restore. It has no changes if the current specs belong to the data.
+/// The rollback for a restore of the `restored` volumes. It has no changes if the current specs belong to the data.
 pub(crate) fn plan_specs(
     view: &Snapshot,
     id: OperationId,
     restore: &StackRestore,
+    restored: BTreeSet<String>,
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<DeployPlan, DeployError> {
@@ -101,9 +105,10 @@ pub(crate) fn plan_specs(
         principal: restore.principal.clone(),
         caller: restore.caller.clone(),
     };
-    let deadline = restore.progress_deadline;
+    let policy = &ConflictPolicy::default();
+    let request = RollbackRequest { origin, deadline: restore.progress_deadline, policy };
     let (mut release, header) =
-        draft_resolved(view, stack, moment.resolve(), deadline, origin, ids, now)?;
+        draft_resolved(view, stack, moment.resolve(restored), request, ids, now)?;
     moment.mark_undone_jobs(&mut release);
     release.objects.warnings.extend(moment.caveats());
     let keeps_specs = release
@@ -113,11 +118,12 @@ pub(crate) fn plan_specs(
     // No deployment, update or job run has followed the data, so there is nothing to roll back.
     if moment.next.is_none() && keeps_specs && !release.changes_undone_jobs() {
         return Ok(DeployPlan {
+            objects: release.held_back.into_values().collect(),
             warnings: release.objects.warnings.lines(),
             ..DeployPlan::default()
         });
     }
-    release.finish(header, &ConflictPolicy::default())
+    release.finish(header, policy)
 }
 
 /// Records the restore's user as having asked for the current image of each service that an automatic rollback
@@ -201,7 +207,7 @@ impl<'v> Moment<'v> {
     }
 
     /// The rollback to this moment, for the services that exist now or existed then.
-    fn resolve(&self) -> Resolved {
+    fn resolve(&self, restored: BTreeSet<String>) -> Resolved {
         let view = self.view;
         let stack = self.stack;
         let earlier = |name: &str| earlier_spec(view, stack, name, self.spec(name));
@@ -214,7 +220,7 @@ impl<'v> Moment<'v> {
         }
         let Some(target) = self.target else {
             // No recorded deployment belongs to the data, which revision 0 stands for.
-            return Resolved { revision: 0, specs, undone: Vec::new(), restores_data: true };
+            return Resolved { restored, ..Resolved::new(0, specs, Vec::new()) };
         };
         for entry in &target.services {
             specs.insert(entry.name.clone(), earlier(&entry.name));
@@ -223,7 +229,7 @@ impl<'v> Moment<'v> {
         let later = Vec::from_iter(deployments.filter(|other| other.revision > target.revision));
         let undone =
             later.iter().rev().flat_map(|deployment| deployment.versions.clone()).collect();
-        Resolved { revision: target.revision, specs, undone, restores_data: true }
+        Resolved { restored, ..Resolved::new(target.revision, specs, undone) }
     }
 
     /// The spec that a service had when the data was saved; `None` if it didn't exist.

@@ -1,18 +1,18 @@
 //! Rollbacks of a stack: the automatic one after a failure, and the one that a user orders.
 //!
 //! Both remove no volume, start no job, and keep what users changed by hand since: numbers of replicas,
-//! and the data of secrets and configs. Neither changes the labels of a volume.
+//! and the data of secrets and configs. Neither changes the labels of a volume, opens a port to more clients,
+//! or returns a database to an older image on newer files.
 
 mod automatic;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
 use swarm_types::notice::Notice;
 use swarm_types::object::deployment::{
-    DeployAction, DeployedService, DeploymentState, RolloutState, VersionChange,
+    DeployAction, DeployedService, DeploymentState, RolloutState, VersionChange, rollback_arguments,
 };
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
@@ -24,19 +24,22 @@ pub(super) use automatic::after_failure;
 
 use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
+use super::previous::RollbackRequest;
 use super::refusal::NoTarget;
 use super::release::{Header, Release};
 use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
-use super::{DeployError, DeploymentOrigin, declarations, old_secrets, previous, service_of};
+use super::rollback_rules::keep_addresses;
+use super::{DeployError, declarations, old_secrets, previous, service_of};
 use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::{is_same_release, newest, services_of};
+use crate::volumes::downgrade::Downgrade;
 use crate::volumes::images::{order_again, return_warning, unrecorded_return_warning};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
 pub enum RollbackTarget {
-    /// The newest completed deployment whose specs differ from those of the present one.
+    /// The state before the last release. After a rollback, that is the state to which it returned.
     Previous,
     /// The deployment with this revision, which must have completed.
     Revision(u64),
@@ -63,28 +66,31 @@ pub(crate) fn draft_rollback<'v>(
     view: &'v Snapshot,
     stack: &'v str,
     target: RollbackTarget,
-    progress_deadline: Duration,
-    origin: DeploymentOrigin,
+    request: RollbackRequest<'_>,
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<(Release<'v>, Header), DeployError> {
     let resolved = Resolved::of(view, stack, target)
         .map_err(|reason| DeployError::NoRollbackTarget { stack: stack.to_owned(), reason })?;
-    draft_resolved(view, stack, resolved, progress_deadline, origin, ids, now)
+    draft_resolved(view, stack, resolved, request, ids, now)
 }
 
 /// Collects the changes that return each service to its spec in `target`. Jobs stay as they are.
 pub(super) fn draft_resolved<'v>(
     view: &'v Snapshot,
     stack: &'v str,
-    target: Resolved,
-    progress_deadline: Duration,
-    origin: DeploymentOrigin,
+    mut target: Resolved,
+    request: RollbackRequest<'_>,
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<(Release<'v>, Header), DeployError> {
-    let Resolved { revision, specs, undone, restores_data } = target;
-    let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()), now);
+    let objects = ObjectChanges::undoing(view, target.undone.iter());
+    let mut release = Release::new(view, stack, objects, now);
+    if !request.policy.allow_downgrade {
+        hold_back_databases(&mut release, &mut target);
+    }
+    let restores_data = !target.restored.is_empty();
+    let Resolved { revision, specs, is_repeat, .. } = target;
     release.declared = declarations::of_revision(view, stack, revision);
     // The state in which secrets and configs have their earlier versions.
     let bound = view.after(&release.objects.changes)?;
@@ -104,6 +110,9 @@ pub(super) fn draft_resolved<'v>(
             continue;
         }
         let mut spec = restored(&bound, &earlier, present)?;
+        if let Some(spec) = &mut spec {
+            release.objects.warnings.extend(keep_addresses(view, spec));
+        }
         if let (Some(spec), Some(present)) = (&mut spec, present) {
             keep_tasks(spec, present);
             // The spec alone would start no task, but a dependency with `restart: true` gets new tasks, or an
@@ -151,7 +160,28 @@ pub(super) fn draft_resolved<'v>(
     release.objects.warnings.extend(secret_warnings);
     let recorded = view.deployments_of(stack).find(|it| it.revision == revision);
     let provenance = recorded.map(|it| it.provenance.clone()).unwrap_or_default();
-    Ok((release, Header { origin, provenance, target_revision: Some(revision), progress_deadline }))
+    let RollbackRequest { origin, deadline: progress_deadline, .. } = request;
+    let target_revision = Some(revision);
+    Ok((release, Header { origin, provenance, target_revision, progress_deadline, is_repeat }))
+}
+
+/// Takes the databases that must keep their newer images out of the `target`.
+fn hold_back_databases(release: &mut Release<'_>, target: &mut Resolved) {
+    let mut staying = BTreeSet::new();
+    for (name, earlier) in &target.specs {
+        let Some(spec) = &earlier.spec else { continue };
+        let Some(downgrade) = Downgrade::of(release.view, spec, &target.restored) else { continue };
+        // A plain rollback cannot name the target of a restore, or specs that no deployment recorded.
+        let command = if target.revision == 0 || !target.restored.is_empty() {
+            downgrade.update_command()
+        } else {
+            let arguments = rollback_arguments(release.stack, Some(target.revision));
+            format!("swarm stack rollback --allow-downgrade {arguments}")
+        };
+        release.hold_back(name, &downgrade, &command);
+        staying.extend([name.clone(), downgrade.writer.to_owned()]);
+    }
+    target.specs.retain(|name, _| !staying.contains(name));
 }
 
 /// The names of the servers that get new tasks when they return to `specs`.
@@ -227,11 +257,36 @@ pub(super) struct Resolved {
     pub(super) specs: BTreeMap<String, EarlierSpec>,
     /// The rotations by deployments since the target, newest first.
     pub(super) undone: Vec<VersionChange>,
-    /// The volumes go back too.
-    pub(super) restores_data: bool,
+    /// The names of the volumes that go back too.
+    pub(super) restored: BTreeSet<String>,
+    /// The stack's last deployment is a rollback to this state.
+    pub(super) is_repeat: bool,
 }
 
 impl Resolved {
+    /// A target without data.
+    pub(super) const fn new(
+        revision: u64,
+        specs: BTreeMap<String, EarlierSpec>,
+        undone: Vec<VersionChange>,
+    ) -> Self {
+        Self { revision, specs, undone, restored: BTreeSet::new(), is_repeat: false }
+    }
+
+    /// The state that the rollback `last` has written. Its databases still ask for the specs that it held back.
+    fn repeating(view: &Snapshot, last: &Deployment) -> Self {
+        let stack = last.stack();
+        let target = view.deployments_of(stack).find(|it| it.revision == last.target_revision);
+        let mut specs = BTreeMap::new();
+        for entry in &last.services {
+            let asked = target.and_then(|it| it.service(&entry.name)?.0.spec.as_ref());
+            let held = asked.filter(|it| Downgrade::of(view, it, &BTreeSet::new()).is_some());
+            let spec = held.or(entry.spec.as_ref());
+            specs.insert(entry.name.clone(), earlier_spec(view, stack, &entry.name, spec));
+        }
+        Self { is_repeat: true, ..Self::new(last.target_revision, specs, Vec::new()) }
+    }
+
     /// Looks up the specs of `target` in the stack's deployments.
     fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, NoTarget> {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
@@ -239,9 +294,12 @@ impl Resolved {
             RollbackTarget::Specs(specs, undone) => {
                 // The specs are from before a deploy by single calls, so they have no revision, which 0 stands
                 // for.
-                return Ok(Self { revision: 0, specs, undone, restores_data: false });
+                return Ok(Self::new(0, specs, undone));
             }
-            RollbackTarget::Previous => previous::revision(&all)?,
+            RollbackTarget::Previous => match all.last() {
+                Some(last) if last.is_rollback => return Ok(Self::repeating(view, last)),
+                _ => previous::revision(&all)?,
+            },
             RollbackTarget::Revision(revision) => Some(completed_revision(&all, stack, revision)?),
         };
         let Some(last) = all.last() else {
@@ -259,12 +317,7 @@ impl Resolved {
             // for.
             let changed = last.services.iter().filter(|it| it.action != DeployAction::Keep);
             let specs = changed.map(|it| earlier(&it.name, it.before.as_ref())).collect();
-            return Ok(Self {
-                revision: 0,
-                specs,
-                undone: last.versions.clone(),
-                restores_data: false,
-            });
+            return Ok(Self::new(0, specs, last.versions.clone()));
         };
         // Each current service is removed, unless the target deployment has a spec for it.
         let current_names = services_of(view, stack).into_keys();
@@ -275,7 +328,7 @@ impl Resolved {
         let revision = deployment.revision;
         let later = all.iter().rev().filter(|other| other.revision > revision);
         let undone = later.flat_map(|other| other.versions.clone()).collect();
-        Ok(Self { revision, specs, undone, restores_data: false })
+        Ok(Self::new(revision, specs, undone))
     }
 }
 

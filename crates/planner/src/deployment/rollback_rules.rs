@@ -1,11 +1,15 @@
 //! Who decides on the rollback of a service, and when the service's data forbids one.
 
+use std::collections::BTreeSet;
+
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{DeployAction, DeployedService};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Deployment, Service};
 
+use super::service_of;
+use crate::facts::exposure::keep_narrower;
 use crate::volumes::images::{blocks_return, newer_tasks};
 
 /// Why the rollback of a deployment leaves a service on its new image; `None` if it can go back.
@@ -15,6 +19,20 @@ pub(super) fn keeps_image(
     service: &Service,
 ) -> Option<RolloutFault> {
     blocks_return(view, service, entry.before.as_ref()?)
+}
+
+/// Keeps the ports of the `earlier` spec as narrow as they are now. Returns a warning for each that differs.
+pub(super) fn keep_addresses(view: &Snapshot, earlier: &mut ServiceSpec) -> Vec<String> {
+    let published = |spec: &ServiceSpec| {
+        let fixed = spec.endpoint.ports.iter().filter(|port| port.published != 0);
+        BTreeSet::from_iter(fixed.map(|port| (port.protocol, port.published)))
+    };
+    let stack = earlier.annotations.stack();
+    // After a rename, another service has the ports.
+    let present = service_of(view, stack, &earlier.annotations.name).or_else(|| {
+        view.services_in(stack).find(|it| !published(&it.spec).is_disjoint(&published(earlier)))
+    });
+    present.map(|it| keep_narrower(earlier, &it.spec)).unwrap_or_default()
 }
 
 /// A pruned service that cannot return, because `service` has used its volume with another image.

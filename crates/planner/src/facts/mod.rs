@@ -3,11 +3,12 @@
 //! | subject | modules |
 //! |---|---|
 //! | nodes | [`constraint`], [`platform`], [`node_names`] |
-//! | specs | [`mounts`], [`known_image`], [`isolation`], [`size_limits`] |
+//! | specs | [`mounts`], [`known_image`], [`exposure`], [`isolation`], [`size_limits`] |
 //! | tasks | [`slots`], [`one_shot`], [`timing`] |
 //! | links between services | [`sidecars`], [`required_services`], [`stack`] |
 
 pub(crate) mod constraint;
+pub(crate) mod exposure;
 pub(crate) mod isolation;
 pub(crate) mod known_image;
 pub(crate) mod mounts;

@@ -34,6 +34,7 @@ mod scale_down;
 mod scale_up;
 mod scheduled_runs;
 mod serve;
+pub(crate) mod service_rollback;
 mod stopping;
 mod succession;
 mod update;

@@ -27,6 +27,7 @@ use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::progress::{Due, First, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
+use super::service_rollback::ServiceRollback;
 use crate::facts::constraint::unmet_constraints;
 use crate::facts::one_shot::is_migration;
 use crate::facts::slots::Slot;
@@ -374,15 +375,16 @@ fn rollback(
     let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start(builder, desired));
     status.cause = Some(cause);
     // A trial shows whether the previous spec conflicts with what other services have taken since.
-    let trial = [Change::RollbackService(service.id, Box::new(status.clone()))];
-    let review = Effect::of(view, &trial)
+    let trial = ServiceRollback::of(service, status.clone());
+    let review = Effect::of(view, &trial.changes)
         .and_then(|effect| conflicts::review(&effect, &ConflictPolicy::default()))
         .map_err(|refusal| refused(refusal.to_string()))?;
     if let Some(conflict) = review.hazard {
         return Err(refused(conflict.reason.to_string()));
     }
     status.warnings = review.conflicts_as_warnings();
-    Ok(vec![Change::RollbackService(service.id, Box::new(status))])
+    status.warnings.extend(trial.warnings);
+    Ok(ServiceRollback::of(service, status).changes)
 }
 
 /// Why an update stops at a task.

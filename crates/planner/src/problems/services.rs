@@ -464,7 +464,7 @@ fn deployment_advice(view: &Snapshot, deployment: &Deployment) -> Advice {
     if status.failures.iter().any(|it| matches!(it.fault, RolloutFault::DataChanged { .. })) {
         let advice = format!(
             "deploy a fix; or, if the earlier image can read what the new one wrote, run `swarm stack \
-             rollback {target}`"
+             rollback --allow-downgrade {target}`"
         );
         return advice.into();
     }

@@ -2,6 +2,7 @@
 //!
 //! A fault that the old spec also has is not a conflict, and a scale-down gets only warnings.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -16,7 +17,9 @@ use super::effect::{Effect, is_scaled_down};
 use super::refusal::SpecConflict;
 use super::scheduled_jobs::check_scheduled_job;
 use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
+use crate::facts::exposure::open_database_ports;
 use crate::facts::sidecars::review_sidecars;
+use crate::volumes::downgrade::Downgrade;
 use crate::volumes::refusal::VolumeRefusal;
 use crate::volumes::{VolumeReview, folders, other_stacks, review_declared, review_kept};
 
@@ -37,6 +40,19 @@ pub struct ConflictPolicy {
     /// The user named the image in the update. That counts as an explicit choice, even if the image is
     /// unchanged.
     pub allow_older_image: bool,
+    /// An older image of a database may start on files that a newer one has changed.
+    pub allow_downgrade: bool,
+}
+
+impl ConflictPolicy {
+    /// Why a database must not get the `wanted` spec; `None` if it may.
+    pub(crate) fn downgrade<'a>(
+        &self,
+        view: &'a Snapshot,
+        wanted: &'a ServiceSpec,
+    ) -> Option<Downgrade<'a>> {
+        if self.allow_downgrade { None } else { Downgrade::of(view, wanted, &BTreeSet::new()) }
+    }
 }
 
 /// A reason to refuse a user's request.
@@ -331,6 +347,7 @@ pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &Servic
         warnings.extend(hosts::firewalls(view, spec));
     }
     warnings.extend(shared_ports(spec));
+    warnings.extend(open_database_ports(old, spec));
     warnings.extend(crate::facts::isolation::skipped_in_drill(view, spec));
     warnings.extend(hosts::proxy_ports(view, spec));
     warnings.extend(spec_warnings(spec).without(&known));

@@ -22,6 +22,12 @@ pub enum SpecConflict {
     /// An automatic rollback would admit more clients.
     #[error("a rollback would remove the protection of its routes")]
     OpensRoutes,
+    /// An older image of a database would start on files that a newer one has changed.
+    #[error("{why}")]
+    Downgrade {
+        /// The cause and the ways back, as a text for the user.
+        why: String,
+    },
     /// The managers listen on a published port.
     #[error("port {number}/tcp is the port of the managers: publish another one")]
     ManagerPort {

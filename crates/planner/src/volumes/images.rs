@@ -13,6 +13,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Service, ServiceId, Task, TaskState, Volume};
 
 use super::history::period;
+use super::program::may_hold_data;
 use super::writers::{Data, written};
 use crate::facts::known_image::{has_data_path, known_image};
 use crate::facts::mounts::{Mounter, was_created_with_options};
@@ -110,12 +111,17 @@ fn started_since<'v>(view: &'v Snapshot, service: &Service, earlier: &str) -> Op
     let since = last.map_or(0, |revision| revision.index);
     view.tasks_of_service(&service.id).find_map(|task| {
         let image = task.spec().container()?.image.as_str();
-        // A task that still pulls its image must not keep a mistyped tag from being rolled back.
-        let may_have_image = task.status.state >= TaskState::Ready || is_silent(view, task);
         // The task's spec came after that revision, and has another image.
         let is_newer = task.spec_version() > since && !is_same_image(image, earlier);
-        (task.may_have_started() && may_have_image && is_newer).then_some(image)
+        (may_have_opened_data(view, task) && is_newer).then_some(image)
     })
+}
+
+/// Whether the task's image may have started. A task that still pulls its image must not keep a mistyped tag
+/// from being rolled back.
+pub(super) fn may_have_opened_data(view: &Snapshot, task: &Task) -> bool {
+    let may_have_image = task.status.state >= TaskState::Ready || is_silent(view, task);
+    task.may_have_started() && may_have_image
 }
 
 /// Storage without image records that holds the data path of the `earlier` image, and to which `newer` writes
@@ -131,11 +137,12 @@ fn unrecorded_data(
     }
     let image = known_image(view, id, &earlier.task)?;
     let newer_writes = written(view, id, newer);
+    // Some databases, such as Valkey, declare no `VOLUME`.
+    let is_undeclared = image.is_database() && image.volumes.is_empty();
     for (data, write) in written(view, id, earlier) {
-        if newer_writes.contains_key(&data)
-            && lacks_image_records(view, &data)
-            && has_data_path(image, &write.targets)
-        {
+        let is_data = has_data_path(image, &write.targets)
+            || (is_undeclared && write.targets.iter().any(|it| may_hold_data(it)));
+        if newer_writes.contains_key(&data) && lacks_image_records(view, &data) && is_data {
             return Some(data);
         }
     }

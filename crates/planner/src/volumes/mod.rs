@@ -17,6 +17,7 @@ pub(crate) mod backup_hook;
 pub(crate) mod creation;
 pub(crate) mod data_refusal;
 pub(crate) mod declaration;
+pub(crate) mod downgrade;
 pub(crate) mod failover;
 pub(crate) mod folders;
 pub(crate) mod group;

@@ -134,6 +134,12 @@ pub(super) fn is_auxiliary(target: &str) -> bool {
         || matches!(name, "certs" | "conf" | "configdb" | "log" | "logs" | "secrets")
 }
 
+/// Whether a database may keep its files at a mount target. Settings and dumps are elsewhere.
+pub(super) fn may_hold_data(target: &str) -> bool {
+    let is_setting = target.contains("/etc/") || target.ends_with(".conf");
+    !is_auxiliary(target) && !is_setting && !target.contains("/backup")
+}
+
 /// Whether `job` was created by `swarm run --like`, and has the command of `server`. The node also compares
 /// the command of the image.
 pub(crate) fn repeats(job: &Service, server: &Service) -> bool {

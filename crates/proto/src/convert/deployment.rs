@@ -77,6 +77,7 @@ mirror!(PlannedObject {
     replaced_tasks: ids,
     replaced_binds: same,
     changed_labels: same,
+    held_back: same,
 });
 mirror!(DeploymentView {
     id: id,

@@ -34,6 +34,7 @@ use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
 use super::stack::{self, ForkArgs, ForkRouteArgs, Images, OnFailure, PlanArgs, RehearsalArgs};
+use crate::flags::downgrade::Downgrade;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Event, Printer};
 
@@ -79,6 +80,8 @@ pub(crate) struct Up {
     images: Images,
     #[command(flatten)]
     port_conflict: PortConflict,
+    #[command(flatten)]
+    downgrade: Downgrade,
     #[command(flatten)]
     on_failure: OnFailure,
     #[command(flatten)]
@@ -140,7 +143,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     if client.is_remote() {
         require_constraints(&stack)?;
     }
-    let client = &args.port_conflict.apply(client);
+    let client = &args.downgrade.apply(&args.port_conflict.apply(client));
     let options = DeployOptions {
         prune: args.prune,
         run_ended: true,

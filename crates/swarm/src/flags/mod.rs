@@ -12,6 +12,7 @@
 
 pub(crate) mod choices;
 pub(crate) mod cluster;
+pub(crate) mod downgrade;
 pub(crate) mod edit;
 pub(crate) mod grammar;
 pub(crate) mod lists;

@@ -57,6 +57,25 @@ fn crashing_release_that_changed_the_data_is_not_rolled_back() {
 }
 
 #[test]
+fn database_keeps_its_newer_image_until_a_downgrade_is_allowed() {
+    scenario("database_downgrade", DATABASE, |shop| {
+        shop.push("db:1", Image::default().exposes(5432).writes("/data"));
+        shop.push("db:2", Image::default().exposes(5432).writes("/data"));
+        shop.given("TAG=1 swarm up");
+        shop.given("TAG=2 swarm up");
+
+        shop.run("swarm stack rollback shop");
+        shop.run("swarm service rollback shop_db");
+        shop.run("swarm service update --image db:1 shop_db");
+        shop.run("TAG=1 swarm up");
+        shop.run("swarm stack rollback --allow-downgrade shop");
+        shop.run("swarm stack rollback shop");
+        shop.run("swarm service rollback --detach shop_db");
+        shop.run("swarm service ls --format {{.Image}}");
+    });
+}
+
+#[test]
 fn crashing_release_that_declares_another_volume() {
     scenario("crash_with_another_volume", DATABASE, |shop| {
         shop.push("db:1", Image::default().volume("/data").writes("/data"));

@@ -174,6 +174,8 @@ pub struct PlannedObject {
     pub replaced_binds: Vec<String>,
     /// The keys of a volume's labels that the plan sets, changes or removes.
     pub changed_labels: Vec<String>,
+    /// Why a database does not get the requested spec, and what to do; empty for any other object.
+    pub held_back: String,
 }
 
 impl PlannedObject {
@@ -192,6 +194,7 @@ impl PlannedObject {
             replaced_tasks: Vec::new(),
             replaced_binds: Vec::new(),
             changed_labels: Vec::new(),
+            held_back: String::new(),
         }
     }
 }

@@ -109,10 +109,19 @@ impl Service {
     }
 
     /// The revision that a rollback restores. After a rollback it is the revision that was undone, so a
-    /// second rollback undoes the first.
+    /// second rollback through Docker's API undoes the first.
     #[must_use]
     pub fn rollback_target(&self) -> Option<&Revision> {
         self.revision(self.current_revision()?.rollback_target?)
+    }
+
+    /// True if the last release was rolled back, so that the [rollback target](Self::rollback_target) is
+    /// that release.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        let Some(target) = self.rollback_target() else { return false };
+        let last = self.revisions.iter().rfind(|it| it.kind.changes_release());
+        last.is_some_and(|it| it.kind == RevisionKind::Rollback && it.number > target.number)
     }
 
     /// The spec of the [rollback target](Self::rollback_target); Docker's `PreviousSpec`.

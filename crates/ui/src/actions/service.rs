@@ -95,6 +95,11 @@ pub(super) fn roll_back(row: ServiceRow) -> Result<Question, Refusal> {
     let Some(previous) = row.service.previous_spec() else {
         return Err(Refusal::conflict(format!("{name} has no earlier spec.")));
     };
+    if row.service.is_rolled_back() {
+        return Err(Refusal::conflict(format!(
+            "The last update of {name} is already rolled back."
+        )));
+    }
     let mut effects = vec!["The service returns to the spec before its last update.".to_owned()];
     effects
         .extend(service_differences(&row.service.spec, previous).iter().map(ToString::to_string));

@@ -21,10 +21,17 @@ pub(super) async fn roll_back(
     let deployments = client.deployments(stack, Linearizable).await?.value;
     let target = revision_name(plan.target_revision, &deployments);
     let mut effects: Vec<String> = plan.objects.iter().filter_map(effect).collect();
+    let held = plan.objects.iter().map(|it| it.held_back.as_str()).filter(|it| !it.is_empty());
+    let held = Vec::from_iter(held).join(" ");
+    if effects.is_empty() && !held.is_empty() {
+        return Err(Refusal::conflict(held));
+    }
     if effects.is_empty() {
         return Err(Refusal::conflict(format!("Stack {stack} already runs {target}.")));
     }
-    effects.extend(plan.warnings);
+    // A database's refusal begins with its warning.
+    effects.extend(plan.warnings.into_iter().filter(|it| !held.contains(it.as_str())));
+    effects.extend(Some(held).filter(|it| !it.is_empty()));
     Ok(Question {
         title: format!("Roll back {stack} to {target}"),
         effects,

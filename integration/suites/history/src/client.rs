@@ -123,6 +123,7 @@ impl Manager {
             allow_port_conflict: false,
             allow_second_writer: false,
             allow_older_image: false,
+            allow_downgrade: false,
         };
         let mut control = self.control.clone();
         let answer = write(within, control.update_service(request)).await;

@@ -17,7 +17,7 @@ use crate::deployment::refusal::DeployConflict;
 use crate::deployment::release::Release;
 use crate::deployment::renames::link_successors;
 use crate::deployment::restarts::has_died_waiting;
-use crate::deployment::rollback_rules::{displaced, keeps_image};
+use crate::deployment::rollback_rules::{displaced, keep_addresses, keeps_image};
 use crate::deployment::{DeployError, DeployPlan, old_secrets, service_of};
 use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::was_only_awaited;
@@ -138,6 +138,7 @@ impl Rollback<'_> {
             self.release.changes.extend(write(view, None, present, Some(&cause), ids, self.now));
             return Ok(RolloutState::RolledBack);
         };
+        self.notices.extend(keep_addresses(view, &mut spec).into_iter().map(Notice::from));
         // An old task has exited while it waited for a dependency, and the earlier spec alone wouldn't replace
         // it.
         if let Some(present) = present

@@ -1,4 +1,7 @@
-//! No automatic way leads to an older image on changed files, and each order of a user does.
+//! No automatic way leads to an older image on changed files, and each order of a user does, except for a
+//! database.
+
+mod databases;
 
 use swarm_planner::{
     AdmissionContext, ConflictPolicy, ReplacedBinds, RollbackTarget, Submission, admit,

@@ -11,8 +11,8 @@ use swarm_types::object::deployment::DeploymentState::{
 };
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::object::volume_restore::StackRestore;
-use swarm_types::spec::mount::{MountKind, VolumeOptions};
-use swarm_types::spec::service::ServiceMode;
+use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
+use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, HISTORY_LABEL};
 use swarm_types::{Change, Origin, Volume};
@@ -130,6 +130,60 @@ fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
         assert_eq!(release(&mut rig, &next), Completed);
         assert_eq!(rig.started("m:"), ["m:2-ends"], "{mode:?}");
     }
+}
+
+#[test]
+fn database_returns_to_its_older_image_only_together_with_its_data() {
+    for is_restored in [true, false] {
+        let mut rig = Rig::with_disk();
+        let [old, new] = ["db:1", "db:2"].map(|tag| {
+            let mut stack = files(MODE, ["m:1-ends", "app:1", &rig.push(tag, &["/data"], &[5432])]);
+            let mounts = &mut container(&mut stack.services[2].spec).mounts;
+            mounts.push(Mount {
+                source: "other".into(),
+                target: "/other".into(),
+                ..Mount::default()
+            });
+            // The restore has only the volume `pg`.
+            if !is_restored {
+                mounts[0].target = "/other".to_owned();
+                mounts[1].target = "/data".to_owned();
+            }
+            stack
+        });
+        assert_eq!(release(&mut rig, &old), Completed);
+        let saved = moment(&mut rig);
+        assert_eq!(release(&mut rig, &new), Completed);
+
+        let plan = restore(&mut rig, &saved);
+
+        let is_held_back = plan.rollback.objects.iter().any(|it| !it.held_back.is_empty());
+        assert_eq!(is_held_back, !is_restored);
+        let expected = if is_restored { &old } else { &new };
+        assert_eq!(rig.running()[2], expected.services[2].spec.image());
+        assert_eq!(rig.plan_rollback(RollbackTarget::Previous).unwrap().changes, []);
+        assert_eq!(release(&mut rig, &new), Completed);
+        assert_eq!(rig.running()[2], new.services[2].spec.image());
+    }
+}
+
+#[test]
+fn restore_keeps_the_narrower_address_of_a_port() {
+    let published = |mut stack: StackSpec, host_ip| {
+        let mode = PublishMode::Host;
+        let port = PortConfig { target: 80, published: 80, mode, host_ip, ..PortConfig::default() };
+        stack.services[2].spec.endpoint.ports = vec![port];
+        stack
+    };
+    let loopback = Some([127, 0, 0, 1].into());
+    let (mut rig, saved) = deployed(&published(first(MODE), None));
+    assert_eq!(release(&mut rig, &published(second(MODE), loopback)), Completed);
+
+    let plan = restore(&mut rig, &saved);
+
+    assert_eq!(rig.running(), ["app:1", "app:1", "db:1"]);
+    assert_eq!(rig.service("db").spec.endpoint.ports[0].host_ip, loopback);
+    assert!(plan.start.warnings.concat().contains("keeps port 80/tcp on 127.0.0.1"));
 }
 
 #[test]

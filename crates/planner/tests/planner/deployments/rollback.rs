@@ -1,5 +1,7 @@
 //! The rollback that a user orders.
 
+mod ports;
+
 use swarm_planner::RollbackTarget::{Previous, Revision};
 use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack};
 use swarm_types::spec::node::Availability;
@@ -34,7 +36,7 @@ fn rollback_skips_deployments_that_did_not_complete() {
 }
 
 #[test]
-fn revision_must_have_completed_and_a_second_rollback_returns_to_the_newer_state() {
+fn revision_must_have_completed_and_may_be_newer_than_the_present_state() {
     let mut rig = Rig::new(1);
     let refusal = |rig: &mut Rig, target| rig.plan_rollback(target).unwrap_err().to_string();
     assert!(refusal(&mut rig, Previous).contains("no deploy of it is recorded"));
@@ -47,8 +49,75 @@ fn revision_must_have_completed_and_a_second_rollback_returns_to_the_newer_state
 
     assert_eq!(rig.roll_back(Revision(1)), Completed);
     assert_eq!(rig.running(), ["app:1", "app:1"]);
-    assert_eq!(rig.roll_back(Previous), Completed);
+    assert_eq!(rig.roll_back(Revision(2)), Completed);
     assert_eq!(rig.running(), ["app:2", "app:2", "worker:2", "worker:2"]);
+}
+
+/// A stack whose bad revision 3 is being rolled back since that many seconds.
+fn rolling_back(seconds: u32) -> Rig {
+    let mut rig = Rig::new(1);
+    for version in ["old", "good", "bad"] {
+        assert_eq!(rig.deploy(&release(version, &format!("worker:{version}"))), Completed);
+    }
+    let plan = rig.plan_rollback(Previous).unwrap();
+    rig.propose(&plan);
+    rig.pass(seconds);
+    rig
+}
+
+#[test]
+fn repeated_rollback_writes_nothing_while_the_first_runs_or_after_it() {
+    for seconds in [0, 1, 4, 120] {
+        let mut rig = rolling_back(seconds);
+
+        let plan = rig.plan_rollback(Previous).unwrap();
+
+        assert_eq!((plan.changes, plan.target_revision), (Vec::new(), 2), "{seconds}");
+        assert_eq!(rig.finish(), Completed);
+        assert_eq!(rig.running(), ["app:good", "app:good", "worker:good", "worker:good"]);
+        assert_eq!(rig.secrets(), ["good"]);
+    }
+}
+
+#[test]
+fn revision_or_deploy_supersedes_a_running_rollback() {
+    let mut rig = rolling_back(1);
+    assert_eq!(rig.roll_back(Revision(1)), Completed);
+    assert_eq!(rig.running()[0], "app:old");
+
+    let mut rig = rolling_back(1);
+    assert_eq!(rig.deploy(&release("fixed", "worker:fixed")), Completed);
+    assert_eq!(rig.running()[0], "app:fixed");
+}
+
+#[test]
+fn rollback_after_a_rollback_undoes_only_a_later_update() {
+    let mut rig = rolling_back(120);
+    rig.update("app", |spec| super::container(spec).image = "app:hotfix".to_owned());
+    rig.pass(60);
+
+    assert_eq!(rig.roll_back(Previous), Completed);
+
+    assert_eq!(rig.running(), ["app:good", "app:good", "worker:good", "worker:good"]);
+}
+
+#[test]
+fn rollback_skips_a_release_that_an_earlier_one_has_undone() {
+    let mut rig = Rig::new(1);
+    let up = |rig: &mut Rig, app| {
+        let options = DeployOptions { run_ended: true, ..DeployOptions::default() };
+        rig.submit(&with_migration(MIGRATION_MODES[0], "migrate:ends", app), options);
+        assert_eq!(rig.finish(), Completed);
+    };
+    for app in ["app:old", "app:good", "app:bad"] {
+        up(&mut rig, app);
+    }
+    assert_eq!(rig.roll_back(Previous), Completed);
+    up(&mut rig, "app:good");
+
+    assert_eq!(rig.roll_back(Previous), Completed);
+
+    assert_eq!(rig.running(), ["app:old", "app:old"]);
 }
 
 #[test]

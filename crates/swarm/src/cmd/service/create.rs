@@ -9,6 +9,7 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use super::image::Resolve;
 use super::wait::{self, Wait};
 use crate::flags::choices::one_of;
+use crate::flags::downgrade::Downgrade;
 use crate::flags::grammar;
 use crate::flags::lists::Lists;
 use crate::flags::payloads::{PayloadFlags, look_up};
@@ -58,6 +59,8 @@ pub(crate) struct Create {
     resolve: Resolve,
     #[command(flatten)]
     port_conflict: PortConflict,
+    #[command(flatten)]
+    downgrade: Downgrade,
     /// Image, and the command that replaces its own. Options end here
     #[arg(required = true, trailing_var_arg = true, num_args = 1.., value_names = ["IMAGE", "COMMAND"])]
     words: Vec<String>,
@@ -80,7 +83,7 @@ pub(crate) async fn run(
     let wait = args.wait;
     let resolve = args.resolve;
     wait.check()?;
-    let client = &args.port_conflict.apply(client);
+    let client = &args.downgrade.apply(&args.port_conflict.apply(client));
     look_up_networks("--network", &mut args.lists.network, client).await?;
     let mut spec = spec(args)?;
     binds::check(

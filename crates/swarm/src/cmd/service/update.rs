@@ -11,6 +11,7 @@ use super::image::Resolve;
 use super::rollback;
 use super::wait::{self, Wait};
 use crate::cmd::edits;
+use crate::flags::downgrade::Downgrade;
 use crate::flags::edit::Edits;
 use crate::flags::grammar::{self, Words};
 use crate::flags::payloads::{PayloadEdits, look_up};
@@ -62,6 +63,8 @@ pub(crate) struct Update {
     resolve: Resolve,
     #[command(flatten)]
     port_conflict: PortConflict,
+    #[command(flatten)]
+    downgrade: Downgrade,
     /// Service by id, name or unique start of the id
     pub(super) service: String,
 }
@@ -71,7 +74,7 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let client = &args.port_conflict.apply(client);
+    let client = &args.downgrade.apply(&args.port_conflict.apply(client));
     if args.rollback {
         alone(&args)?;
         return rollback::back(&args.service, args.wait, client, out).await;
@@ -142,6 +145,7 @@ fn alone(args: &Update) -> anyhow::Result<()> {
         rollback: true,
         wait: args.wait,
         port_conflict: args.port_conflict,
+        downgrade: args.downgrade,
         ..bare(args.service.clone())
     };
     anyhow::ensure!(
@@ -202,6 +206,7 @@ fn bare(service: String) -> Update {
         wait: Wait::default(),
         resolve: Resolve::default(),
         port_conflict: PortConflict::default(),
+        downgrade: Downgrade::default(),
         service,
     }
 }

@@ -26,6 +26,7 @@ use crate::cmd::service::wait::Wait;
 use crate::cmd::volume::conversion::{self, Cause};
 use crate::cmd::waiting::Timeout;
 use crate::flags::choices::one_of;
+use crate::flags::downgrade::{self, Downgrade};
 use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Event, Printer};
@@ -49,6 +50,8 @@ pub(crate) struct Deploy {
     images: Images,
     #[command(flatten)]
     port_conflict: PortConflict,
+    #[command(flatten)]
+    downgrade: Downgrade,
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
@@ -104,7 +107,7 @@ const FAILURE_ACTIONS: [(&str, FailureAction); 2] =
 
 pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
-    let client = &args.port_conflict.apply(client);
+    let client = &args.downgrade.apply(&args.port_conflict.apply(client));
     let stack = args.files.load(out)?;
     binds::check_stack(client, &stack, &args.files.files)?;
     let mut stack = prepare(stack, &args.images, client, out).await?;
@@ -264,7 +267,7 @@ pub(crate) async fn conclude(
     {
         out.note("Clients must trust the root certificate that `swarm ca --https` prints.");
     }
-    released?;
+    downgrade::conclude(&submitted.outcome.objects, released)?;
     if wait.detach {
         return Ok(());
     }
@@ -285,7 +288,10 @@ async fn conclude_release(
         if outcome.objects.iter().any(|it| it.starts) {
             return start::conclude(&stack.name, wait, client, out).await;
         }
-        let is_unchanged = outcome.objects.iter().all(|it| it.action == DeployAction::Keep);
+        let is_unchanged = outcome
+            .objects
+            .iter()
+            .all(|it| it.action == DeployAction::Keep && it.held_back.is_empty());
         let is_broken = is_unchanged && report_unchanged(stack, client, out).await?;
         if wait.detach {
             return Ok(());

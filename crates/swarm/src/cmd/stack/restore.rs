@@ -3,18 +3,22 @@
 //! Prints the plan, asks, and follows the restore until the services run. The managers drive it, so it
 //! doesn't depend on this command once it has started.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail};
 use serde_json::json;
-use swarm_client::timeline::{RestoreOptions, RestorePlan, Target};
+use swarm_client::timeline::{RestoreError, RestoreOptions, RestorePlan, Target};
 use swarm_client::{Client, Consistency, StartedOperation, VolumeOperation};
-use swarm_types::Timestamp;
+use swarm_types::object::deployment::DeploymentView;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::object::volume_restore::deployment_id;
+use swarm_types::{OperationId, Timestamp};
 
 use super::{follow, name, plan, start};
 use crate::cmd::folder;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::volume::{holder, operation, wait_for_adoption};
+use crate::flags::downgrade;
 use crate::output::{Event, Printer};
 use crate::prompt;
 use crate::view::moment::{self, Moment};
@@ -54,7 +58,7 @@ pub(super) struct RestoreFlags {
     dry_run: bool,
     /// Do not ask; needed without a terminal
     #[arg(long, short)]
-    pub(super) yes: bool,
+    yes: bool,
     /// Leave volumes as they are if their snapshot from that time is missing
     #[arg(long)]
     partial: bool,
@@ -77,7 +81,45 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
 }
 
 impl RestoreFlags {
-    pub(super) async fn plan(
+    /// `swarm stack rollback --data`. A repeat follows the first run, and restores nothing.
+    pub(super) async fn undo_release(
+        &self,
+        stack: &str,
+        revision: Option<u64>,
+        progress_deadline: Duration,
+        wait: Wait,
+        client: &Client,
+        out: &mut Printer,
+    ) -> anyhow::Result<()> {
+        let may_join = revision.is_none() && !self.dry_run;
+        if may_join && let Some(running) = running_rollback(stack, client).await? {
+            out.note(format_args!("Stack {stack} is already being restored."));
+            if wait.detach {
+                return Ok(());
+            }
+            follow_switch(stack, &running, wait, client, out).await?;
+            return await_services(stack, running.id, wait, client, out).await;
+        }
+        let target = Target::BeforeRelease(revision);
+        let error =
+            match out.during("reading the snapshots", self.plan(stack, &target, client)).await {
+                Ok(mut plan) => {
+                    plan.request.progress_deadline = progress_deadline;
+                    return self.carry_out(&plan, wait, client, out).await;
+                }
+                Err(error) => error,
+            };
+        if !matches!(error.downcast_ref(), Some(RestoreError::Restored { .. })) {
+            return Err(error);
+        }
+        // Another restore may have left the release in place, or brought it back.
+        let deployments = client.deployments(stack, Consistency::Linearizable).await?.value;
+        let Some(rollback) = undoing_last_release(&deployments) else { return Err(error) };
+        out.warn(&error);
+        if self.dry_run { Ok(()) } else { follow::follow(rollback, wait, client, out).await }
+    }
+
+    async fn plan(
         &self,
         stack: &str,
         target: &Target,
@@ -98,7 +140,7 @@ impl RestoreFlags {
     }
 
     /// Prints the plan, and runs it if the user agrees.
-    pub(super) async fn carry_out(
+    async fn carry_out(
         &self,
         plan: &RestorePlan,
         wait: Wait,
@@ -121,23 +163,50 @@ impl RestoreFlags {
         }
         let started = client.start_restore(plan).await?;
         out.warn_once(&started.warnings);
+        let objects = &plan.outcome.objects;
         if wait.detach {
             out.note("Accepted; the restore continues: see `swarm volume ls`");
-            return Ok(());
+            return downgrade::conclude(objects, Ok(()));
         }
         await_switch(plan, &started, wait, client, out).await?;
-        tokio::select! {
-            result = await_services(plan, wait, client, out) => result.with_context(|| {
+        let starting = async {
+            for state in &plan.choice.states {
+                wait_for_adoption(client, &state.volume, out).await?;
+            }
+            await_services(stack, started.id, wait, client, out).await
+        };
+        let result = tokio::select! {
+            result = starting => result.with_context(|| {
                 format!("the data of stack {stack} is restored, but its services are not ready")
             }),
             _ = tokio::signal::ctrl_c() => Err(operation::interrupted(format!(
                 "the services are still starting: see `swarm stack ps {stack}`"
             ))),
-        }
+        };
+        downgrade::conclude(objects, result)
     }
 }
 
-/// Follows the operation until the volumes have their restored copies.
+/// The operation of a `swarm stack rollback --data` that has not switched the volumes yet.
+async fn running_rollback(
+    stack: &str,
+    client: &Client,
+) -> anyhow::Result<Option<StartedOperation>> {
+    let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
+    let mut operations = volumes.iter().filter_map(|listed| listed.volume.operation());
+    let running = operations.find(|operation| {
+        operation.stack_restore().is_some_and(|it| it.name == stack && it.is_before_release)
+    });
+    Ok(running.map(|it| StartedOperation { id: it.id, warnings: Vec::new() }))
+}
+
+/// The newest deployment, if it is a rollback to before the last release.
+fn undoing_last_release(newest_first: &[DeploymentView]) -> Option<&DeploymentView> {
+    let release = newest_first.iter().find(|it| !it.is_rollback)?;
+    newest_first.first().filter(|it| it.is_rollback && it.target_revision < release.revision)
+}
+
+/// [`follow_switch`], and the line that says how to undo the restore.
 async fn await_switch(
     plan: &RestorePlan,
     started: &StartedOperation,
@@ -146,6 +215,20 @@ async fn await_switch(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let stack = &plan.request.stack;
+    follow_switch(stack, started, wait, client, out).await?;
+    out.event(Event::Restored(json!({ "Stack": stack, "Undo": plan.undo_id() })));
+    let undo = plan.undo_command().map(|it| format!(" To undo that, run `{it}`"));
+    Ok(out.line(format_args!("Stack {stack} is restored.{}", undo.unwrap_or_default()))?)
+}
+
+/// Follows the operation until the volumes have their restored copies.
+async fn follow_switch(
+    stack: &str,
+    started: &StartedOperation,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     let wanted = VolumeOperation::of_stack(OperationKind::Restore, stack);
     let ended = tokio::select! {
         ended = operation::follow(client, &wanted, started, out) => ended?,
@@ -154,27 +237,21 @@ async fn await_switch(
         }
     };
     ended.outcome.warnings.iter().for_each(|warning| out.warn(warning.with_advice()));
-    out.event(Event::Restored(json!({ "Stack": stack, "Undo": plan.undo_id() })));
-    let undo = plan.undo_command().map(|it| format!(" To undo that, run `{it}`"));
-    Ok(out.line(format_args!("Stack {stack} is restored.{}", undo.unwrap_or_default()))?)
+    Ok(())
 }
 
 async fn await_services(
-    plan: &RestorePlan,
+    stack: &str,
+    id: OperationId,
     wait: Wait,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let stack = &plan.request.stack;
-    for state in &plan.choice.states {
-        wait_for_adoption(client, &state.volume, out).await?;
-    }
     let rows = client.stack_services(stack).await?;
     if rows.iter().all(|row| row.service.is_stopped()) {
         return Ok(());
     }
     // The restore records a deployment only if the specs change. That one doesn't watch the other services.
-    let id = plan.request.operation_id();
     let deployments = client.deployments(stack, Consistency::Linearizable).await?.value;
     match deployments.iter().find(|it| it.id == deployment_id(id)) {
         Some(deployment) => {

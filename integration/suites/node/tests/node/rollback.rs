@@ -20,7 +20,7 @@ fn update_state(node: &Node) -> String {
 
 #[test]
 #[ignore = "needs root"]
-fn a_rollback_brings_the_spec_before_back_and_again_forth() {
+fn a_rollback_brings_the_spec_before_back_and_its_repeat_changes_nothing() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--network", "host", "--env", "A=1"];
     let rest = ["--update-monitor", "1s", "--rollback-monitor", "1s", "--stop-grace-period", "0s"];
@@ -43,7 +43,7 @@ fn a_rollback_brings_the_spec_before_back_and_again_forth() {
         other => Err(other),
     });
 
-    let forth = node.swarm(&["service", "update", "--rollback", "-d", "web"]);
-    assert_eq!(forth.ok(), "web");
-    environment_is(&node, "A=2");
+    let again = node.swarm(&["service", "update", "--rollback", "web"]);
+    assert!(again.ok() == "web" && again.stderr.contains("already rolled back"), "{again}");
+    environment_is(&node, "A=1");
 }

@@ -97,6 +97,7 @@ pub(super) async fn update(
         allow_port_conflict: false,
         allow_second_writer: false,
         allow_older_image: false,
+        allow_downgrade: false,
     };
     control.client.update_service(request).await?;
     Ok(())

@@ -116,7 +116,7 @@ fn full_disk_takes_the_images_of_the_oldest_revisions() {
     shell(&rig.node, "fallocate --length=300M c/root/more");
     rig.ok("swarm stack rollback shop");
     assert_eq!(rig.ok("swarm exec shop_app cat /out"), "5");
-    rig.ok("swarm stack rollback shop");
+    rig.ok("swarm stack rollback --revision 6 shop");
     assert_eq!(rig.ok("swarm exec shop_app cat /out"), "6");
 }
 

@@ -51,7 +51,7 @@ fn load(cluster: &Cluster, tag: u8, script: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn older_postgres_returns_to_its_host_folder_only_by_hand_and_with_a_warning() {
+fn older_postgres_returns_to_its_host_folder_only_if_a_downgrade_is_allowed() {
     let cluster = Cluster::up(0);
     load(&cluster, 1, "exec start-postgres");
     load(&cluster, 2, UPGRADE);
@@ -72,7 +72,13 @@ fn older_postgres_returns_to_its_host_folder_only_by_hand_and_with_a_warning() {
     assert_eq!(states.ok(), "not rolled back\ncompleted");
     assert_eq!(rig.folder.read("pg/starts"), "1\n2\n");
 
-    let returned = rig.swarm("stack rollback shop");
+    rig.folder.write(".env", "TAG=1\nMONITOR=100ms\n");
+    for line in ["stack rollback shop", "service rollback shop_db", "up"] {
+        rig.refuses(line, "--allow-downgrade");
+    }
+    assert_eq!(rig.folder.read("pg/starts"), "1\n2\n");
+
+    let returned = rig.swarm("stack rollback --allow-downgrade shop");
 
     let warning = format!("but {} keeps what the newer one wrote", data.display());
     assert!(returned.code == Some(0) && returned.stderr.contains(&warning), "{returned}");

@@ -200,8 +200,14 @@ fn releases_go_back_with_their_data(rig: &Rig) {
     rig.assert_shop(1, "2 3");
     let _ = rig.release(3, MULTIPLY).ok();
     rig.assert_shop(3, "20 30");
+    rig.run("stack rollback --data --yes --detach shop");
     rig.run("stack rollback --data --yes shop");
     rig.assert_shop(1, "2 3");
+    let _ = rig.sql("INSERT INTO orders VALUES (9)").ok();
+    rig.run("stack rollback --data --yes shop");
+    rig.run("stack rollback shop");
+    rig.assert_shop(1, "2 3 9");
+    let _ = rig.sql("DELETE FROM orders WHERE id = 9").ok();
     let _ = rig.release(3, MULTIPLY).ok();
     rig.assert_shop(3, "20 30");
 }

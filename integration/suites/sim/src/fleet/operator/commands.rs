@@ -122,7 +122,11 @@ impl Fleet {
             PROGRESS_DEADLINE,
             origin,
         ))?;
-        self.submit(Intent::RollBackStack(plan.target_revision), plan)
+        // A repeat must leave the stack as the first rollback has.
+        let view = self.cluster.view();
+        let repeated = view.deployments_of(STACK).last().filter(|it| it.is_rollback);
+        let revision = repeated.map_or(plan.target_revision, |it| it.revision);
+        self.submit(Intent::RollBackStack(revision), plan)
     }
 
     fn set_run_state(&mut self, plan: RunStatePlan) -> Outcome {
