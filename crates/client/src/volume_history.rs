@@ -87,6 +87,7 @@ impl Client {
                 name: name.to_owned(),
                 force: missing == Missing::Ignore,
                 purge: true,
+                is_confirmed: false,
             };
             let mut tasks = self.task_service();
             Ok(self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE).await?.warnings)

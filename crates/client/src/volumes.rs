@@ -232,12 +232,39 @@ impl Client {
         Box::pin(async move {
             let node = field::put_id(node);
             let force = missing == Missing::Ignore;
-            let request =
-                v1::RemoveNodeVolumeRequest { node, name: name.to_owned(), force, purge: false };
+            let request = v1::RemoveNodeVolumeRequest {
+                node,
+                name: name.to_owned(),
+                force,
+                ..Default::default()
+            };
             let mut tasks = self.task_service();
             self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE)
                 .await
                 .map(|it| it.warnings)
+        })
+    }
+
+    /// Repeats a removal that was refused with the code `Unconfirmed`, after the user has confirmed it. Without
+    /// `node`, removes the volume of the asked node.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::remove_volume_of`].
+    pub fn remove_last_copy<'a>(
+        &'a self,
+        node: Option<NodeId>,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
+        Box::pin(async move {
+            let request = v1::RemoveNodeVolumeRequest {
+                node: node.map(field::put_id).unwrap_or_default(),
+                name: name.to_owned(),
+                is_confirmed: true,
+                ..Default::default()
+            };
+            let mut tasks = self.task_service();
+            Ok(self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE).await?.warnings)
         })
     }
 }

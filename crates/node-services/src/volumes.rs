@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_proto::v1;
 use swarm_proto::v1::ReleaseVolumeResponse as Released;
 use swarm_proto::v1::volumes_server;
+use swarm_proto::{RefusalCode, v1};
 use swarm_runtime::{Error, LastSnapshot, NewVolume, Status as ContainerStatus, Volume};
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{Kind, check};
@@ -63,7 +63,7 @@ impl volumes_server::Volumes for Volumes {
         &self,
         request: Request<v1::RemoveLocalVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        remove(&self.0, request.get_ref(), LastState::Keep).await.map(Response::new)
+        remove(&self.0, request.get_ref(), Consent::None).await.map(Response::new)
     }
 }
 
@@ -103,23 +103,26 @@ pub(crate) async fn add_sizes(local: &LocalNode, volumes: &mut [v1::LocalVolume]
     }
 }
 
-/// What becomes of the last state of a removed volume that has history.
+/// What the user has agreed to lose with a volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LastState {
-    Keep,
-    Delete,
+pub(crate) enum Consent {
+    None,
+    /// The last copy of some data. A volume with history still gets a last snapshot.
+    LastCopy,
+    /// The last copy, and that snapshot.
+    Purge,
 }
 
 /// Deletes a volume, unless a container uses it or the cluster needs it. Stopped tasks give way.
 pub(crate) async fn remove(
     local: &LocalNode,
     request: &v1::RemoveLocalVolumeRequest,
-    last_state: LastState,
+    consent: Consent,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     // A caller that leaves halfway must not leave a `removed` snapshot of a volume that still exists.
     let node = local.clone();
     let request = request.clone();
-    let work = async move { delete(&node, &request, last_state).await };
+    let work = async move { delete(&node, &request, consent).await };
     let done = local.tracker.spawn(local.stopping.clone().run_until_cancelled_owned(work)).await;
     let stopping = || Err(Status::unavailable("the daemon of this node is stopping"));
     done.ok().flatten().unwrap_or_else(stopping)
@@ -128,7 +131,7 @@ pub(crate) async fn remove(
 async fn delete(
     local: &LocalNode,
     request: &v1::RemoveLocalVolumeRequest,
-    last_state: LastState,
+    consent: Consent,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     let runtime = &local.runtime;
     let name = &request.name;
@@ -145,11 +148,11 @@ async fn delete(
     let mut warnings = Vec::new();
     if let Some(copy) = copy {
         let is_named = volume.as_ref().is_some_and(is_named);
-        let released = release(local, &copy, request.prune, is_named);
-        warnings = match last_state {
-            LastState::Keep if is_damaged_old_copy(local, &copy).await => released.await?.warnings,
-            LastState::Keep => with_last_snapshot(local, name, released).await?,
-            LastState::Delete => released.await?.warnings,
+        let released = release(local, &copy, request.prune, is_named, consent);
+        warnings = if consent == Consent::Purge || is_damaged_old_copy(local, &copy).await {
+            released.await?.warnings
+        } else {
+            with_last_snapshot(local, name, released).await?
         };
     }
     match runtime.remove_volume_despite(name, &stopped).await {
@@ -235,25 +238,28 @@ async fn terminal_tasks(local: &LocalNode, users: &[String]) -> Vec<String> {
     users.iter().filter(is_terminal).cloned().collect()
 }
 
-/// Fails if the volume must stay. An anonymous one stays only if the managers say that a service has
-/// adopted it.
+/// Fails if the volume must stay. An anonymous one stays only if a service has adopted it.
 async fn release(
     local: &LocalNode,
     copy: &ReportedVolume,
     is_prune: bool,
     is_named: bool,
+    consent: Consent,
 ) -> Result<Released, Status> {
     let answer = match local.member().await? {
-        Some(member) => member.volumes.release(copy, is_prune).await,
+        Some(member) => member.volumes.release(copy, is_prune, consent != Consent::None).await,
         None if local.is_standalone() => {
             return release_standalone(copy, is_prune).map(|()| Released::default());
         }
         None => Err(Status::unavailable("the agent of this node does not run")),
     };
     match answer {
+        Ok(Released { refusal: Some(why), is_unconfirmed: true, .. }) => {
+            Err(RefusalCode::Unconfirmed.on(Status::failed_precondition(why)))
+        }
         Ok(Released { refusal: Some(why), .. }) => Err(Status::failed_precondition(why)),
         Ok(released) => Ok(released),
-        Err(_) if !is_named => Ok(Released::default()),
+        Err(_) if !is_named && copy.mark.is_none() => Ok(Released::default()),
         Err(_) => release_without_managers(copy, is_prune).map(|()| Released::default()),
     }
 }

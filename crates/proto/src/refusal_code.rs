@@ -49,7 +49,7 @@ pub enum RefusalCode {
     CommandNotExecutable,
     /// The cluster has no backup repository.
     NoRepository,
-    /// The change stops services, and the request does not say that the user has agreed.
+    /// The change stops services or deletes a last copy, and the request does not say that the user has agreed.
     Unconfirmed,
 }
 

@@ -179,7 +179,8 @@ impl NodeVolumes {
     }
 
     /// Asks the managers whether this node may delete a volume. If it is the current copy, they
-    /// forget the volume. `is_prune` means that the user has not named it.
+    /// forget the volume. `is_prune` means that the user has not named it, and `is_confirmed` that the user
+    /// gives it up even if it is the last copy of its data.
     ///
     /// # Errors
     ///
@@ -188,11 +189,12 @@ impl NodeVolumes {
         &self,
         volume: &ReportedVolume,
         is_prune: bool,
+        is_confirmed: bool,
     ) -> Result<v1::ReleaseVolumeResponse, Status> {
         let SessionClient { mut client, id: session_id, epoch } = self.session()?;
         let volume = Some(volume.into());
         let prune = is_prune;
-        let request = v1::ReleaseVolumeRequest { session_id, epoch, volume, prune };
+        let request = v1::ReleaseVolumeRequest { session_id, epoch, volume, prune, is_confirmed };
         Ok(answer(client.release_volume(request)).await?.into_inner())
     }
 

@@ -114,7 +114,7 @@ impl Dispatcher {
         let removal = if request.prune { Removal::Prune } else { Removal::Named };
         let snapshot = self.current().await?;
         let holder = snapshot.node(&node).ok_or_else(|| Status::aborted("the node was removed"))?;
-        let (change, warnings) = match release_volume(&snapshot, holder, &copy, removal) {
+        let released = match release_volume(&snapshot, holder, &copy, removal) {
             Ok(released) => released,
             Err(refusal) => {
                 return Ok(v1::ReleaseVolumeResponse {
@@ -123,13 +123,24 @@ impl Dispatcher {
                 });
             }
         };
-        let is_stale =
-            change.is_none() && copy.mark.is_some_and(|it| snapshot.volume(&it.volume).is_some());
-        if let Some(change) = change {
+        if released.unless_confirmed.is_some() && !request.is_confirmed {
+            return Ok(v1::ReleaseVolumeResponse {
+                refusal: released.unless_confirmed,
+                is_unconfirmed: true,
+                ..Default::default()
+            });
+        }
+        let is_stale = released.change.is_none()
+            && copy.mark.is_some_and(|it| snapshot.volume(&it.volume).is_some());
+        if let Some(change) = released.change {
             self.commit(node, 1, Vec::new(), vec![change]).await?;
             tracing::info!(%node, volume = copy.name, "a node deletes a volume");
         }
-        Ok(v1::ReleaseVolumeResponse { refusal: None, warnings, is_stale })
+        Ok(v1::ReleaseVolumeResponse {
+            warnings: released.warnings,
+            is_stale,
+            ..Default::default()
+        })
     }
 
     /// Judges a signal or a freeze as a restart of these tasks.

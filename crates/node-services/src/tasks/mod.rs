@@ -42,7 +42,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::events::ExecEvents;
 use crate::files::{Files, MAX_CONCURRENT_COPIES};
-use crate::volumes::LastState;
+use crate::volumes::Consent;
 use crate::{LocalNode, cluster_images, volume_history, volumes};
 use permits::Permits;
 use remote::Remote;
@@ -528,10 +528,14 @@ impl tasks_server::Tasks for Tasks {
         if let Some(node) = self.other_node(&request.node).await? {
             return Remote::find(&self.local, node).await?.remove_volume(request).await;
         }
-        let v1::RemoveNodeVolumeRequest { name, force, purge, .. } = request;
+        let v1::RemoveNodeVolumeRequest { name, force, purge, is_confirmed, .. } = request;
         let request = v1::RemoveLocalVolumeRequest { name, force, prune: false };
-        let last_state = if purge { LastState::Delete } else { LastState::Keep };
-        volumes::remove(&self.local, &request, last_state).await.map(Response::new)
+        let consent = match (purge, is_confirmed) {
+            (true, _) => Consent::Purge,
+            (false, true) => Consent::LastCopy,
+            (false, false) => Consent::None,
+        };
+        volumes::remove(&self.local, &request, consent).await.map(Response::new)
     }
 
     async fn list_volume_history(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_manager::REMOVE_VOLUME_TIMEOUT;
 use swarm_proto::version::Version;
-use swarm_proto::{field, v1};
+use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::{Raft, WatchError};
 use swarm_types::object::node::NodeState;
 use swarm_types::{NodeId, TaskId};
@@ -322,7 +322,13 @@ fn named(name: &str, status: &Status) -> Status {
         Some(_) => "the connection to it broke",
         None => status.message(),
     };
-    Status::with_details(status.code(), format!("node {name}: {why}"), why.to_owned().into())
+    let named =
+        Status::with_details(status.code(), format!("node {name}: {why}"), why.to_owned().into());
+    // The caller would take other codes, such as `locked`, for the state of the node that it has asked.
+    match RefusalCode::of(status) {
+        Some(code @ RefusalCode::Unconfirmed) => code.on(named),
+        _ => named,
+    }
 }
 
 /// The node's session; `None` if the node is down or removed.

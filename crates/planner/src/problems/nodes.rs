@@ -115,11 +115,24 @@ fn down(
     if let Some(age) = expired_for(node, observed) {
         text = format!("{text}, and its certificate expired {} ago", in_words(age));
     }
-    let advice = if view.cluster().is_some_and(|it| it.is_former_node(node)) {
-        former_node_advice(view, node, volumes)
-    } else {
-        down_advice(view, observed, node, volumes)
-    };
+    // A host that has joined again as another node still has its volumes, so no remedy may give them up.
+    let mut remedies = Vec::new();
+    let mut absent = Vec::new();
+    for &volume in volumes {
+        match volume.adoption(view) {
+            Some(adoption) => remedies.push(adoption),
+            None => absent.push(volume),
+        }
+    }
+    if remedies.is_empty() || !absent.is_empty() {
+        let advice = if view.cluster().is_some_and(|it| it.is_former_node(node)) {
+            former_node_advice(view, node, &absent)
+        } else {
+            down_advice(view, observed, node, &absent)
+        };
+        remedies.extend_from_slice(advice.remedies());
+    }
+    let advice = Advice::of(remedies);
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
     let fault = status.fault.as_ref().map(Fault::from);
     Problem { since, fault, advice, ..of_node(node, "", ProblemKind::NodeDown, &text, "") }

@@ -255,7 +255,6 @@ fn damage(volume: &Volume) -> Option<ProtectionFault> {
 
 /// A warning for each copy that nothing needs. It covers only ready nodes, because no other can remove a copy.
 fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
-    use VolumeState::{Conflict, Lost, Restoring};
     let by_id: BTreeMap<VolumeId, &VolumeStatus> =
         statuses.iter().map(|it| (it.volume.id, it)).collect();
     let mut all = Vec::new();
@@ -269,8 +268,7 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             let Some(owner_id) = id_by_name.or(mark.map(|mark| mark.volume)) else { continue };
             let Some(owner) = by_id.get(&owner_id) else { continue };
             let volume = &*owner.volume;
-            // Until the volume has a current copy again, any copy may be needed.
-            if matches!(owner.state, Conflict | Lost | Restoring) {
+            if owner.lacks_current_copy(view) {
                 continue;
             }
             // It is the current copy, or has a role such as that of the standby copy.

@@ -31,6 +31,14 @@ pub enum DiscardRefusal {
         /// The volume's name.
         volume: String,
     },
+    /// The copy has the data of a volume that is in use, and whose node is gone.
+    #[error("volume {volume} is in use, and this is the only copy of its data: {adoption}")]
+    AwaitsAdoption {
+        /// The volume's name.
+        volume: String,
+        /// How to make the copy current.
+        adoption: String,
+    },
     /// A service mounts it.
     #[error("volume {volume} is in use by {user}: remove the service first")]
     UsedByService {

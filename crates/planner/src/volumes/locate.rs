@@ -133,6 +133,9 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
 
 /// What to do if the current copy is gone: use other data, or start empty.
 fn loss_advice(view: &Snapshot, volume: &Volume) -> Advice {
+    if let Some(adoption) = adoption(view, volume) {
+        return Advice::of([adoption]);
+    }
     let reset = replacement_remedy(view, volume).unwrap_or_else(|| {
         let action = format!("start empty with `swarm volume reset {}`", volume.name());
         Remedy::losing(Loss::VolumeData, action, empty_start(view, volume))
@@ -244,13 +247,16 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
 /// How to get data without the current copy. The copy on the node `except` is not offered. Neither is a
 /// reset, because the node may only be restarting.
 pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> Remedy {
+    if let Some(adoption) = adoption(view, volume) {
+        return adoption;
+    }
     let name = volume.name();
     // A node counts only once it has reported its volumes after a cluster restore.
     let is_offered = |node: &&Node| Some(node.id) != except && node.unreported_since == 0;
     let offered: Vec<&Node> = view.nodes_reporting(name).filter(is_offered).collect();
     let current: Vec<&Node> =
         offered.iter().copied().filter(|node| reports_current_copy(node, volume)).collect();
-    // Exactly one node has the current copy, as a removed host that has joined again does.
+    // Exactly one node has the current copy, but the volume waits for other nodes, or that one isn't ready.
     if let [node] = current[..] {
         let host = hostname(node);
         return Remedy::harmless(format!(
@@ -276,6 +282,41 @@ pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>)
         ),
         "you give up its latest writes",
     )
+}
+
+/// The ready node that reports the volume's current copy while the volume's own node doesn't: a host that has
+/// left the cluster joins again under another id.
+pub(super) fn rejoined_holder<'v>(view: &'v Snapshot, volume: &Volume) -> Option<&'v Node> {
+    if !matches!(volume.copy, CurrentCopy::Recorded { .. }) {
+        return None;
+    }
+    check_generations(view, volume).ok()?;
+    let holders = view.nodes_reporting(volume.name()).filter(|node| {
+        let has_reported = node.status.state == NodeState::Ready && node.unreported_since == 0;
+        has_reported && reports_current_copy(node, volume)
+    });
+    match Vec::from_iter(holders)[..] {
+        [holder] if volume.node != Some(holder.id) => Some(holder),
+        _ => None,
+    }
+}
+
+/// How to continue with the copy of the [`rejoined_holder`]. Nodes report their own marks, so a false one could
+/// take any volume. That is why only an admin adopts a copy, and the leader never does.
+pub(super) fn adoption(view: &Snapshot, volume: &Volume) -> Option<Remedy> {
+    let name = volume.name();
+    let host = hostname(rejoined_holder(view, volume)?);
+    // A node from before a restore of the cluster stopped its tasks when it left.
+    let has_stopped = |node: &Node| {
+        hostname(node) == host && view.cluster().is_some_and(|it| it.is_former_node(node))
+    };
+    let mut nodes = view.tasks_mounting(name).map(|task| view.node(&task.node?));
+    let force =
+        if nodes.all(|node| node.is_some_and(|it| has_stopped(it))) { "" } else { " --force" };
+    Some(Remedy::harmless(format!(
+        "if {host} is the host that had volume {name}, let an admin use its copy with `swarm volume \
+         adopt{force} {name} {host}`"
+    )))
 }
 
 /// Whether the node reports the volume's current copy. It need not be the volume's node: a removed host

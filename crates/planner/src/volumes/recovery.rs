@@ -11,7 +11,7 @@ use swarm_types::{Node, NodeId, Service, Volume, VolumeId};
 
 use super::group::VolumeGroup;
 use super::history::period;
-use super::locate::locate;
+use super::locate::{locate, rejoined_holder};
 use super::members::{member_of, own_volumes};
 use super::standby::standby_problem;
 use crate::facts::mounts::users_of;
@@ -119,6 +119,10 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
     for volume in volumes.into_iter().filter(|it| it.copy.has_data()) {
         // An earlier step also recovers this volume.
         if covered.contains(&volume.id) {
+            continue;
+        }
+        // Its host is back with all its writes.
+        if rejoined_holder(view, volume).is_some() {
             continue;
         }
         let recovery = Recovery::of(view, volume);

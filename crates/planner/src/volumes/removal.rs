@@ -6,13 +6,25 @@ use std::sync::Arc;
 
 use swarm_state::{Referrer, Removal, Snapshot};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
-use swarm_types::{Change, Node, ServiceId, Volume};
+use swarm_types::volume_names::original;
+use swarm_types::{Change, Node, ServiceId, Volume, VolumeId};
 
 use super::data_refusal::DiscardRefusal;
+use super::locate::{adoption, is_readable, rejoined_holder};
 use crate::facts::mounts::Mounter;
 
-/// Decides whether a node may delete its copy of a volume. Returns the change that must be committed
-/// first, if the managers have to forget the volume, and warnings.
+/// The terms on which a node may delete a copy.
+#[derive(Debug, Default)]
+pub struct ReleasedCopy {
+    /// The change that must be committed first, if the managers have to forget the volume.
+    pub change: Option<Change>,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+    /// The refusal that applies unless the user has confirmed the removal.
+    pub unless_confirmed: Option<String>,
+}
+
+/// Decides whether a node may delete its copy of a volume.
 ///
 /// # Errors
 ///
@@ -22,7 +34,7 @@ pub fn release_volume(
     node: &Node,
     copy: &ReportedVolume,
     removal: Removal,
-) -> Result<(Option<Change>, Vec<String>), DiscardRefusal> {
+) -> Result<ReleasedCopy, DiscardRefusal> {
     let name = &copy.name;
     // After a cluster restore, the copy may belong to a service that the managers don't know.
     if removal == Removal::Prune && view.unreported_nodes().next().is_some() {
@@ -43,6 +55,9 @@ pub fn release_volume(
 
     let usage = check_referrers(view, Some(node), name, volume, removal);
     let is_unused = usage.is_ok();
+    if !is_unused && let Some(adoption) = volume.and_then(|it| adoption_on(view, it, node)) {
+        return Err(DiscardRefusal::AwaitsAdoption { volume: name.to_owned(), adoption });
+    }
     // A user who names a copy may remove it even while services use the volume, unless it has the volume's data.
     let mut warnings = if removal == Removal::Named && !has_data { Vec::new() } else { usage? };
 
@@ -55,16 +70,63 @@ pub fn release_volume(
     if is_stale && removal == Removal::Prune {
         return Err(DiscardRefusal::StaleCopy { volume: name.to_owned() });
     }
-    let Some(volume) = volume else { return Ok((None, warnings)) };
     // The managers forget a `single` volume with its current copy, and an unused `per-node` one with its last.
-    let is_last_unused_copy = volume.scope == VolumeScope::PerNode
+    let is_last_unused_copy = volume.is_some_and(|it| it.scope == VolumeScope::PerNode)
         && is_unused
         && view.nodes_reporting(name).all(|holder| holder.id == node.id);
-    if is_current_copy || is_last_unused_copy {
+    if let Some(volume) = volume
+        && (is_current_copy || is_last_unused_copy)
+    {
         warnings.extend(other_copies(view, volume, node, name));
-        return Ok((Some(Change::RemoveVolume(volume.id)), warnings));
+        let change = Some(Change::RemoveVolume(volume.id));
+        return Ok(ReleasedCopy { change, warnings, unless_confirmed: None });
     }
-    Ok((None, warnings))
+    let unless_confirmed = why_last_copy(view, node, copy).map(|why| {
+        let host = node.reference(view.namesakes(node));
+        format!(
+            "volume {name} may be the last copy of its data: {why}; to delete it anyway, run `swarm \
+             volume rm --yes --node {host} {name}` on a manager"
+        )
+    });
+    Ok(ReleasedCopy { change: None, warnings, unless_confirmed })
+}
+
+/// How to adopt the volume's copy on `node`; `None` unless that is the host which has joined again with its data.
+fn adoption_on(view: &Snapshot, volume: &Volume, node: &Node) -> Option<String> {
+    rejoined_holder(view, volume).filter(|holder| holder.id == node.id)?;
+    adoption(view, volume).map(|remedy| remedy.action)
+}
+
+/// Why no other copy is known to have the data of this one, which isn't current; `None` if one is.
+fn why_last_copy(view: &Snapshot, node: &Node, copy: &ReportedVolume) -> Option<String> {
+    // The mark of a copy that has not become current may name no volume yet.
+    let mark = copy.mark.filter(|mark| mark.volume != VolumeId::MIN);
+    let owner = match mark {
+        Some(mark) => view.volume(&mark.volume),
+        None => Some(view.volume_by_name(&copy.name)?),
+    };
+    let Some(volume) = owner else {
+        // The user has removed the volume itself, which has left this old copy or standby copy.
+        let is_leftover = original(&copy.name).is_some_and(|it| view.volume_by_name(it).is_none());
+        return (!is_leftover).then(|| "this cluster has no record of it".to_owned());
+    };
+    if volume.scope == VolumeScope::PerNode || volume.copy == CurrentCopy::Initial {
+        return None;
+    }
+    let name = volume.name();
+    if copy.name == name
+        && let Some(adoption) = adoption_on(view, volume, node)
+    {
+        return Some(adoption);
+    }
+    // A standby copy has generation 0.
+    let is_of_earlier_lineage =
+        mark.is_some_and(|mark| (1..volume.activity.lineage).contains(&mark.generation));
+    if is_of_earlier_lineage || volume.copy == CurrentCopy::Empty {
+        return Some(format!("volume {name} was reset or has got unrelated data since"));
+    }
+    (!is_readable(view, volume))
+        .then(|| format!("no ready node has the current copy of volume {name}"))
 }
 
 /// The refusal for a copy that a running operation writes or reads.

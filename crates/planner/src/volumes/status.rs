@@ -16,7 +16,7 @@ use super::backup_hook;
 use super::failover::is_pending;
 use super::folders::check_move;
 use super::group::VolumeGroup;
-use super::locate::{locate, ways_out};
+use super::locate::{adoption, is_readable, locate, rejoined_holder, ways_out};
 use super::recovery::{Recovery, forced_reset, is_stranded, replacement_remedy};
 use super::standby::{missing_second_node, standby_problem};
 use crate::facts::constraint;
@@ -95,6 +95,10 @@ impl VolumeStatus {
     /// Whether no task can reach the data. False while an automatic failover is under way: a forced one
     /// would not wait for the lease.
     fn is_out_of_reach(&self, view: &Snapshot) -> bool {
+        // An adoption loses no writes, unlike a failover or a restore.
+        if rejoined_holder(view, &self.volume).is_some() {
+            return false;
+        }
         if self.state == VolumeState::Lost {
             return true;
         }
@@ -104,6 +108,18 @@ impl VolumeStatus {
         let is_down =
             self.state == VolumeState::Unavailable && self.node.is_some_and(|it| view.is_down(it));
         is_down && !is_pending(view, &self.volume, view.at())
+    }
+
+    /// How to use the current copy, if its host has joined again as another node.
+    pub(crate) fn adoption(&self, view: &Snapshot) -> Option<Remedy> {
+        adoption(view, &self.volume)
+    }
+
+    /// Whether its other copies may be needed, because no ready node has a usable current one.
+    pub(crate) fn lacks_current_copy(&self, view: &Snapshot) -> bool {
+        use VolumeState::{Conflict, Lost, Restoring};
+        matches!(self.state, Conflict | Lost | Restoring)
+            || (self.volume.copy.has_data() && !is_readable(view, &self.volume))
     }
 
     /// While no task can reach the data: the node of a usable standby copy.
@@ -221,6 +237,9 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
 
 /// What to do while the volume's node is down or not connected.
 fn outage_advice(view: &Snapshot, volume: &Volume, node: &Node) -> Advice {
+    if let Some(adoption) = adoption(view, volume) {
+        return Advice::of([adoption]);
+    }
     let host = hostname(node);
     if volume.operation().is_none() && is_pending(view, volume, view.at()) {
         return Advice::from(format!("wait for its automatic failover, or start {host} again"));

@@ -423,7 +423,7 @@ fn forced_cluster_neither_backs_up_nor_prunes_until_its_lost_nodes_are_removed()
     let prune = |rig: &Rig| {
         let view = rig.world.view();
         let node = view.node(&rig.nodes[0]).expect("it is there");
-        release_volume(&view, node, &super::plain("unused"), Removal::Prune).map(|it| it.0)
+        release_volume(&view, node, &super::plain("unused"), Removal::Prune).map(|it| it.change)
     };
     assert_eq!(prune(&rig), Ok(None));
 

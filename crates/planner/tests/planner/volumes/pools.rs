@@ -145,7 +145,8 @@ fn removal_of_a_volume_names_its_standby_copy() {
     let node = view.node(&rig.nodes[0]).expect("it exists");
     let copy = node.volume("pg").expect("it is reported");
 
-    let (_, warnings) = release_volume(&view, node, copy, Removal::Named).expect("it is unused");
+    let warnings =
+        release_volume(&view, node, copy, Removal::Named).expect("it is unused").warnings;
 
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert_has(&warnings[0], &rig.standby().name);

@@ -2,6 +2,7 @@
 
 use swarm_planner::{forget_volume, release_volume};
 use swarm_state::Removal;
+use swarm_types::problem::ProblemKind;
 use swarm_types::{Change, ServiceId};
 
 use super::{Rig, mount, mounts_of, plain};
@@ -10,13 +11,78 @@ use super::{Rig, mount, mounts_of, plain};
 enum Outcome {
     Stays,
     Deleted,
+    /// It is deleted only if the user confirms that.
+    Asks,
     /// The managers also forget the volume.
     Forgotten,
 }
 
+/// The host of the first node leaves, and is the second node from now on.
+fn rejoin(rig: &mut Rig) {
+    let disk = rig.disks[&rig.nodes[0]].clone();
+    rig.world.down(rig.nodes[0]);
+    rig.edit_disk(1, |other| *other = disk);
+}
+
+#[test]
+fn rejoined_host_gets_only_the_advice_to_adopt_its_copy() {
+    type Departure = fn(&mut Rig, ServiceId);
+    let stop: Departure = |rig, db| {
+        rig.world.scale(db, 0);
+        rig.run();
+    };
+    let cases: [(Departure, bool, &str); 3] = [
+        (|_, _| {}, false, "`swarm volume adopt --force pg n1`"),
+        (stop, false, "`swarm volume adopt pg n1`"),
+        (stop, true, "`swarm volume adopt pg n1`"),
+    ];
+    for (depart, is_removed, command) in cases {
+        let mut rig = Rig::new(2);
+        let db = rig.service("db", 1, &["pg"], |spec| super::constrain(spec, 0));
+        rig.run();
+        depart(&mut rig, db);
+
+        rejoin(&mut rig);
+        if is_removed {
+            let refuse_until = rig.world.now.latest_wall();
+            rig.world.change(Change::RemoveNode { node: rig.nodes[0], refuse_until });
+        }
+        rig.run();
+
+        let problems = rig.world.problems();
+        let kinds = [ProblemKind::NodeDown, ProblemKind::VolumeUnavailable];
+        let outages = Vec::from_iter(problems.iter().filter(|it| kinds.contains(&it.kind)));
+        assert!(!outages.is_empty(), "{problems:#?}");
+        for outage in outages {
+            assert!(outage.advice.remedies()[0].action.contains(command), "{outage:#?}");
+        }
+        for problem in &problems {
+            assert_ne!(problem.kind, ProblemKind::StaleCopy);
+            assert!(!problem.advice.contains("volume reset"), "{problem:#?}");
+        }
+        assert_eq!(rig.status("pg").volume.node, Some(rig.nodes[0]));
+    }
+}
+
+#[test]
+fn standby_copy_needs_a_confirmation_only_without_the_current_copy() {
+    let (mut rig, _) = Rig::with_standby();
+    let asks = |rig: &Rig| {
+        let view = rig.world.view();
+        let node = view.node(&rig.nodes[1]).expect("it exists");
+        let copy = node.volume(&rig.standby().name).expect("it is reported");
+        release_volume(&view, node, copy, Removal::Named).unwrap().unless_confirmed.is_some()
+    };
+    assert!(!asks(&rig));
+
+    rig.world.down(rig.nodes[0]);
+
+    assert!(asks(&rig));
+}
+
 #[test]
 fn prune_spares_referenced_volumes_and_stale_copies() {
-    use Outcome::{Deleted, Forgotten, Stays};
+    use Outcome::{Asks, Deleted, Forgotten, Stays};
     type Setup = fn(&mut Rig, ServiceId);
     let stopped: Setup = |rig, db| rig.world.scale(db, 0);
     let updating: Setup = |rig, db| rig.world.update(db, |spec| mounts_of(spec).clear());
@@ -56,6 +122,19 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
             disk.values_mut().flat_map(|it| &mut it.mark).for_each(|it| it.generation += 1);
         });
     };
+    let restarted_empty: Setup = |rig, db| {
+        rig.world.scale(db, 0);
+        rig.run();
+        rig.world.change(Change::ResetVolume(rig.id("pg")));
+        rig.world.scale(db, 1);
+    };
+    let home_down: Setup = |rig, _| rig.world.down(rig.nodes[0]);
+    let returned: Setup = |rig, _| rejoin(rig);
+    let returned_unused: Setup = |rig, db| {
+        rig.world.change(Change::RemoveService(db));
+        rig.run();
+        rejoin(rig);
+    };
     // Source of the mount; the volume and the node that is asked; result of prune and of rm.
     for (source, setup, (name, node), expected) in [
         ("pg", stopped, ("pg", 0), [Stays, Stays]),
@@ -66,8 +145,12 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
         ("pg", stopped, ("pg", 1), [Stays, Deleted]),
         ("pg", rejoined, ("pg", 1), [Stays, Stays]),
         ("pg", newer, ("pg", 0), [Stays, Stays]),
-        ("pg", reset, ("pg", 0), [Stays, Deleted]),
-        ("pg", forgotten, ("pg", 0), [Stays, Deleted]),
+        ("pg", reset, ("pg", 0), [Stays, Asks]),
+        ("pg", restarted_empty, ("pg.stale-1", 0), [Stays, Asks]),
+        ("pg", forgotten, ("pg", 0), [Stays, Asks]),
+        ("pg", home_down, ("pg", 1), [Stays, Asks]),
+        ("pg", returned, ("pg", 1), [Stays, Stays]),
+        ("pg", returned_unused, ("pg", 1), [Stays, Asks]),
         ("pg", adopted, ("dump", 0), [Stays, Stays]),
         ("pg", stopped, ("unrelated", 0), [Deleted, Deleted]),
         ("pg:per-node", stopped, ("pg", 0), [Stays, Deleted]),
@@ -91,12 +174,11 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
         let copy = rig.disks[&node].get(name).cloned().unwrap_or_else(|| plain(name));
 
         let found = [Removal::Prune, Removal::Named].map(|removal| {
-            match release_volume(&view, view.node(&node).expect("it exists"), &copy, removal)
-                .map(|it| it.0)
-            {
+            match release_volume(&view, view.node(&node).expect("it exists"), &copy, removal) {
                 Err(_) => Stays,
-                Ok(None) => Deleted,
-                Ok(Some(_)) => Forgotten,
+                Ok(released) if released.unless_confirmed.is_some() => Asks,
+                Ok(released) if released.change.is_some() => Forgotten,
+                Ok(_) => Deleted,
             }
         });
 

@@ -1,16 +1,20 @@
-//! `swarm volume rm [--force] [--node NODE | --purge] VOLUME...`
+//! `swarm volume rm [--force] [--yes] [--node NODE | --purge] VOLUME...`
 //!
 //! A manager removes a `single` volume on its node. Other nodes remove their own volumes.
 
-use anyhow::bail;
-use swarm_client::{Client, ClusterVolume, Consistency, Missing, VolumeState};
+use anyhow::{bail, ensure};
+use swarm_client::{
+    Client, ClientError, ClusterVolume, Consistency, Missing, RefusalCode, VolumeState,
+};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::{NodeId, VolumeId};
 
+use super::change::print;
 use super::expire::purge_remains;
 use super::target;
 use crate::output::Printer;
+use crate::prompt;
 use crate::view::volumes::ClusterVolumes;
 
 #[derive(clap::Args, Debug)]
@@ -29,6 +33,9 @@ pub(crate) struct Rm {
     /// Remove the copy on this node; `self` is this one
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Don't ask before deleting a copy that may be the last one with its data
+    #[arg(long, short)]
+    yes: bool,
     /// Also delete its history and its other copies on all nodes, even of a volume that is already removed; only for admins
     #[arg(long, conflicts_with = "node")]
     purge: bool,
@@ -53,24 +60,75 @@ pub(super) async fn run(args: &Rm, client: &Client, out: &mut Printer) -> anyhow
         let remove = async |name: &str| purge(&cluster, name, args, client).await;
         return crate::cmd::each_with_warnings(&args.volumes, out, remove).await;
     }
-    let missing = if args.force { Missing::Ignore } else { Missing::Refuse };
-    let (cluster, node) = match (ClusterVolumes::read(client).await?, args.node.as_deref()) {
-        (cluster, None) => (cluster, None),
-        (_, Some("self")) => (None, None),
-        (Some(_), Some(name)) => {
-            (None, Some(client.node(name, Consistency::Stale).await?.value.id))
+    let cluster = ClusterVolumes::read(client).await?;
+    let node = match args.node.as_deref() {
+        None | Some("self") => None,
+        Some(_) if cluster.is_none() => bail!(super::NEEDS_MANAGER),
+        Some(name) => Some(client.node(name, Consistency::Stale).await?.value.id),
+    };
+    let mut failed = Vec::new();
+    for name in &args.volumes {
+        match remove(name, node, cluster.as_ref(), args, client, out).await {
+            Ok(warnings) => print(name, &warnings, out)?,
+            Err(error) => failed.push(format!("{error:#}")),
         }
-        (None, Some(_)) => bail!(super::NEEDS_MANAGER),
-    };
-    let remove = async |name: &str| -> anyhow::Result<Vec<String>> {
-        let tracked = cluster.as_ref().and_then(|it| Some((it, it.volume(name)?)));
-        let removal = match tracked {
-            Some((cluster, tracked)) => removal(cluster, tracked, args.force)?,
-            None => node.map_or(Removal::Here, |node| Removal::On(node, name.to_owned())),
-        };
-        carry_out(removal, name, missing, client).await
-    };
-    crate::cmd::each_with_warnings(&args.volumes, out, remove).await
+    }
+    crate::cmd::all_done(&failed)
+}
+
+/// Removes a volume, or with `--node` one copy. Returns warnings.
+async fn remove(
+    name: &str,
+    node: Option<NodeId>,
+    cluster: Option<&ClusterVolumes>,
+    args: &Rm,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Vec<String>> {
+    let mut chosen = node.map_or(Removal::Here, |node| Removal::On(node, name.to_owned()));
+    if let Some(cluster) = cluster
+        && let Some(tracked) = cluster.volume(name)
+    {
+        if args.node.is_none() {
+            chosen = removal(cluster, tracked, args.force)?;
+        } else if is_unused_current_copy(tracked, node.unwrap_or(cluster.here)) {
+            // The node can't tell this from the removal of the volume, but the user may mean an old copy.
+            let why = format!(
+                "that is the current copy of volume {name}: remove the volume with `swarm volume rm \
+                 {name}`"
+            );
+            confirm(&why, args, out)?;
+        }
+    }
+    let missing = if args.force { Missing::Ignore } else { Missing::Refuse };
+    match carry_out(&chosen, name, missing, client).await {
+        Err(refusal) if refusal.refusal_code() == Some(RefusalCode::Unconfirmed) => {
+            confirm(&refusal.to_string(), args, out)?;
+            let (node, copy) = match &chosen {
+                Removal::On(node, copy) => (Some(*node), copy.as_str()),
+                Removal::Here | Removal::Forget(_) => (None, name),
+            };
+            Ok(client.remove_last_copy(node, copy).await?)
+        }
+        removed => Ok(removed?),
+    }
+}
+
+/// The managers refuse to remove the current copy of a volume that is in use.
+fn is_unused_current_copy(tracked: &ClusterVolume, node: NodeId) -> bool {
+    tracked.services.is_empty() && tracked.node == Some(node) && tracked.copies.contains(&node)
+}
+
+/// Asks before a last copy is deleted. Without a terminal or `--yes`, fails with `why`.
+fn confirm(why: &str, args: &Rm, out: &mut Printer) -> anyhow::Result<()> {
+    if args.yes {
+        return Ok(());
+    }
+    ensure!(prompt::can_confirm(args.yes), "{why}");
+    out.warn(why);
+    let is_agreed = prompt::agreed("Delete this copy? [y/N] ", out)?;
+    ensure!(is_agreed, "nothing was deleted: that was not confirmed");
+    Ok(())
 }
 
 /// Removes a volume as `swarm volume rm` does. If each node has its own, it removes all of them.
@@ -84,7 +142,9 @@ pub(crate) async fn remove_everywhere(
     if let Some(tracked) = cluster.volume(name)
         && (tracked.volume.scope == VolumeScope::Single || holders.is_empty())
     {
-        return carry_out(removal(cluster, tracked, false)?, name, Missing::Ignore, client).await;
+        return Ok(
+            carry_out(&removal(cluster, tracked, false)?, name, Missing::Ignore, client).await?
+        );
     }
     if let Some(down) = holders.iter().find(|node| !cluster.is_ready(node.id)) {
         let host = cluster.host(down.id);
@@ -100,16 +160,16 @@ pub(crate) async fn remove_everywhere(
 }
 
 async fn carry_out(
-    removal: Removal,
+    removal: &Removal,
     name: &str,
     missing: Missing,
     client: &Client,
-) -> anyhow::Result<Vec<String>> {
-    Ok(match removal {
-        Removal::Here => client.remove_volume(name, missing).await?,
-        Removal::On(node, copy) => client.remove_volume_of(node, &copy, missing).await?,
-        Removal::Forget(id) => client.forget_volume(id).await?,
-    })
+) -> Result<Vec<String>, ClientError> {
+    match removal {
+        Removal::Here => client.remove_volume(name, missing).await,
+        Removal::On(node, copy) => client.remove_volume_of(*node, copy, missing).await,
+        Removal::Forget(id) => client.forget_volume(*id).await,
+    }
 }
 
 /// Removes a volume without a last snapshot, and then its other copies and its history. A volume in use

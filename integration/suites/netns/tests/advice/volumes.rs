@@ -195,7 +195,10 @@ fn host_that_has_joined_again(rig: &Rig) {
     let stale = "volume former on ";
     let mut doctor = rig.until("m1", "doctor", |ran| ran.stdout.contains(stale));
     doctor.stdout = doctor.stdout.split_once(stale).unwrap().1.to_owned();
-    let _ = rig.run_advised("m1", &doctor, "volume rm", &[]).ok();
+    // The adopted copy is unrelated, so this one is the last with the earlier data.
+    let refused = rig.run_advised("m1", &doctor, "volume rm", &[]);
+    assert!(refused.refusal().contains("may be the last copy"), "{refused}");
+    let _ = rig.run_advised("m1", &refused, "volume rm --yes", &[]).ok();
 
     let copies = ["w1", "w2"].map(|node| rig.0.volume_dir(node).join("former").exists());
     assert_eq!(copies, [true, false]);

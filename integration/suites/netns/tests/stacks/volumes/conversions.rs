@@ -47,7 +47,8 @@ fn story_volume_leaves_the_pool_with_one_stop_and_keeps_its_snapshots() {
     let _ = left.follow("volume rm", |words| rig.folder.swarm(words)).ok();
     assert!(snapshots.iter().all(|(_, files)| files.is_dir()));
     rig.run("stack rm --detach=false s");
-    rig.run("volume rm --node w1 pg");
+    rig.refuses("volume rm --node w1 pg", "that is the current copy");
+    rig.run("volume rm --yes --node w1 pg");
     println!("{left}");
 }
 

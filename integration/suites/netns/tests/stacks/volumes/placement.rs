@@ -255,3 +255,40 @@ fn disconnected_node_stops_a_task_on_shared_storage_before_it_is_replaced() {
     assert_eq!(different.len(), writers.len(), "tasks wrote in turns: {writers:?}");
     assert_eq!(rig.started("pg", 1), home, "a task without the limit keeps running");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn rejoined_host_keeps_the_only_copy_until_an_admin_adopts_it() {
+    let rig = Rig::new();
+    let _ = rig.create_database().ok();
+    let home = rig.started("pg", 1);
+    let token = rig.swarm("join-token -q worker");
+    let manager = format!("{}:2377", rig.cluster.address("m1"));
+    let rejoin = || {
+        let _ = rig.cluster.swarm(home, &["leave", "--force"]).ok();
+        let _ = rig.cluster.swarm(home, &["join", "--token", token.ok(), &manager]).ok();
+        rig.shows("doctor", "swarm volume adopt");
+        rig.swarm("doctor")
+    };
+
+    let doctor = rejoin();
+
+    for advice in ["stale", "volume reset", "volume rm"] {
+        assert!(!doctor.stdout.contains(advice), "{doctor}");
+    }
+    let removed = rig.cluster.swarm(home, &["volume", "rm", "--yes", "pg"]);
+    assert!(removed.refusal().contains("swarm volume adopt"), "{removed}");
+    let _ = doctor.follow("volume adopt", |words| rig.folder.swarm(words)).ok();
+    rig.started("pg", 2);
+
+    // Without a service, the copy goes only with a confirmation.
+    rig.stop_database(home);
+    rig.run("service rm db");
+    rejoin();
+    let _ = rig.cluster.swarm(home, &["volume", "prune", "-af"]).ok();
+    let refused = rig.cluster.swarm(home, &["volume", "rm", "--force", "pg"]);
+    assert!(refused.refusal().contains("may be the last copy"), "{refused}");
+    assert_eq!(rig.log(home, "pg"), "start end start end");
+    let _ = refused.follow("volume rm --yes", |words| rig.folder.swarm(words)).ok();
+    assert!(!rig.volume(home, "pg").exists());
+}
