@@ -43,8 +43,9 @@ pub const SHARED_LABEL: &str = "swarm.volume.shared";
 pub const SHARED_FOLDERS_LABEL: &str = "swarm.shared-folders";
 /// The limit of a freeze without [`MAX_PAUSE_LABEL`], unless [`PLAIN_MAX_PAUSE`] applies.
 pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
-/// The default limit for the backup or export of a plain directory, whose pause grows with its data. Members
-/// of a replicated database don't get it, because their peers would elect another primary.
+/// The default limit for the backup or export of a plain directory, whose pause grows with its data, and for
+/// the second attempt at a restore point. Members of a replicated database don't get it, because their peers
+/// would elect another primary.
 pub const PLAIN_MAX_PAUSE: Duration = Duration::from_secs(20);
 
 /// The options of a volume, apart from its scope.

@@ -222,6 +222,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
             provenance: Default::default(),
             is_first: true,
             retains_all_specs: false,
+            waives_restore_point: false,
             is_rollback: false,
             target_revision: 0,
             progress_deadline: Default::default(),

@@ -52,7 +52,7 @@ pub fn export_volume<'a>(
         let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let volumes = [volume];
         let labeled = max_pause.map(|it| (name.to_owned(), it)).into_iter().collect();
-        let rules = PauseRules { labeled, node };
+        let rules = PauseRules { labeled, node, is_repeat: false };
         let snapshot = LocalSnapshot::take(runtime, &volumes, &staging, rules).await?;
         let folder = snapshot.folder(name).ok_or_else(|| CopyFailure::bug("no snapshot"))?;
         Ok(archive::export(folder, output).await?)

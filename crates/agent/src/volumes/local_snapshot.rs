@@ -39,12 +39,15 @@ pub(super) struct PauseRules<'a> {
     pub(super) labeled: BTreeMap<String, Duration>,
     /// Knows the tasks, and announces long pauses; `None` outside a cluster, or if all volumes are pooled.
     pub(super) node: Option<&'a NodeVolumes>,
+    /// An attempt has run out of time, so pooled volumes get the limit of plain ones.
+    pub(super) is_repeat: bool,
 }
 
 impl PauseRules<'_> {
     /// One limit for all these pooled volumes.
     pub(super) fn fixed(volumes: &[Volume], limit: Duration) -> Self {
-        Self { labeled: volumes.iter().map(|it| (it.name.clone(), limit)).collect(), node: None }
+        let labeled = volumes.iter().map(|it| (it.name.clone(), limit)).collect();
+        Self { labeled, node: None, is_repeat: false }
     }
 }
 
@@ -56,11 +59,11 @@ struct Mounter<'a> {
 }
 
 impl Mounter<'_> {
-    fn limit(&self, labeled: &BTreeMap<String, Duration>, plain: &BTreeSet<String>) -> Duration {
+    fn limit(&self, labeled: &BTreeMap<String, Duration>, slow: &BTreeSet<String>) -> Duration {
         if let Some(limit) = self.volumes.iter().filter_map(|it| labeled.get(it)).min() {
             return *limit;
         }
-        if self.is_member || self.volumes.is_disjoint(plain) {
+        if self.is_member || self.volumes.is_disjoint(slow) {
             return DEFAULT_MAX_PAUSE;
         }
         PLAIN_MAX_PAUSE
@@ -188,6 +191,8 @@ struct Freeze<'a> {
     volumes: &'a [Volume],
     /// The names of the plain ones.
     plain: BTreeSet<String>,
+    /// The names of those that may need a long pause.
+    slow: BTreeSet<String>,
     staging: &'a StagingDir,
     rules: PauseRules<'a>,
     barrier: Option<Barrier<'a>>,
@@ -212,8 +217,10 @@ impl<'a> Freeze<'a> {
         barrier: Option<Barrier<'a>>,
     ) -> Self {
         let plain = volumes.iter().filter(|it| !it.is_pooled).map(|it| it.name.clone()).collect();
+        let slow = volumes.iter().filter(|it| !it.is_pooled || rules.is_repeat);
+        let slow = slow.map(|it| it.name.clone()).collect();
         let has_reported = AtomicBool::new(false);
-        Self { runtime, volumes, plain, staging, rules, barrier, has_reported }
+        Self { runtime, volumes, plain, slow, staging, rules, barrier, has_reported }
     }
 
     async fn run(&self) -> Result<LocalSnapshot, CopyFailure> {
@@ -341,7 +348,7 @@ impl<'a> Freeze<'a> {
             let volumes = mounters.volumes_of(id);
             let is_member = self.rules.node.is_some_and(|it| it.may_be_member(id));
             let mounter = Mounter { volumes: &volumes, is_member };
-            let limit = mounter.limit(&self.rules.labeled, &self.plain);
+            let limit = mounter.limit(&self.rules.labeled, &self.slow);
             let known = parties.iter().position(|it| it.volumes == volumes && it.limit == limit);
             let index = known.unwrap_or(parties.len());
             if known.is_none() {
@@ -364,12 +371,12 @@ impl<'a> Freeze<'a> {
         turns.into_iter().map(|it| Arc::new(it) as Turn).collect()
     }
 
-    /// A snapshot of pooled volumes is too short and too frequent for an announcement.
+    /// An ordinary snapshot of pooled volumes is too short and too frequent for an announcement.
     async fn announce(&self, parties: &[Party]) -> Option<Announcement> {
         let mut limits = Vec::new();
         for party in parties {
-            let plain = party.volumes.intersection(&self.plain);
-            limits.extend(plain.map(|volume| (volume.clone(), party.limit)));
+            let slow = party.volumes.intersection(&self.slow);
+            limits.extend(slow.map(|volume| (volume.clone(), party.limit)));
         }
         let node = self.rules.node?;
         if limits.is_empty() {

@@ -35,6 +35,7 @@ use crate::review::refusal::SpecConflict;
 use crate::volumes::declaration::Declarer;
 use crate::volumes::downgrade::Downgrade;
 use crate::volumes::images::{order_again, release_warning};
+use crate::volumes::operations::migration_guard;
 
 /// A service of the compose files, with the stored service of the same name.
 struct Candidate<'a> {
@@ -137,6 +138,7 @@ impl<'v> DeployDraft<'v> {
     ) -> Result<DeployPlan, DeployError> {
         let Self { mut release, stack, options, mut replaced_binds } = self;
         release.declarer = Some(Declarer { files: Some(stack), is_admin: caller.is_admin() });
+        release.waives_restore_point = options.waives_restore_point;
         let view = release.view;
         let progress_deadline = options.progress_deadline;
         if let Some(removal) = crate::stack_removal::in_progress(view, &stack.name) {
@@ -569,6 +571,10 @@ fn has_open_work(release: &Release<'_>, present: &Service, spec: &ServiceSpec) -
     }
     // A rollback has cancelled the job's run, or a restore has undone its work.
     if is_cancelled(view, present) || is_undone(view, present) {
+        return true;
+    }
+    // The migration of an earlier update still lacks its restore point.
+    if migration_guard::refusal(view, present).is_some() {
         return true;
     }
     // An earlier update still runs. Jobs and migrations are judged by whether they complete instead.

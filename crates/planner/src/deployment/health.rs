@@ -26,7 +26,7 @@ use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::orchestrate::verdicts;
-use crate::volumes::operations::release_point;
+use crate::volumes::operations::{migration_guard, release_point};
 
 /// The slots of a service, with their failures since a change.
 pub(super) struct Health<'v> {
@@ -121,6 +121,9 @@ impl<'v> Health<'v> {
         }
         if let Some(fault) = fork::copies::failure(self.view, self.service) {
             return Verdict::Failed(fault);
+        }
+        if let Some(cause) = migration_guard::refusal(self.view, self.service).map(Box::new) {
+            return Verdict::Failed(RolloutFault::MigrationRefused { cause });
         }
         // A node refuses to start the image on a volume that another image has changed, until a user chooses
         // one.

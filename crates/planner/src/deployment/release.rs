@@ -50,6 +50,8 @@ pub(crate) struct Release<'v> {
     pub(super) declarer: Option<Declarer<'v>>,
     /// The databases that don't get the requested spec, by name.
     pub(super) held_back: BTreeMap<String, PlannedObject>,
+    /// As in [`Deployment`].
+    pub(super) waives_restore_point: bool,
 }
 
 /// The parts of a new deployment that do not follow from its changes.
@@ -80,6 +82,7 @@ impl<'v> Release<'v> {
             declared: BTreeSet::new(),
             declarer: None,
             held_back: BTreeMap::new(),
+            waives_restore_point: false,
         }
     }
 
@@ -548,6 +551,7 @@ impl<'v> Release<'v> {
             is_first,
             // If volumes keep snapshots, a restore may return to these specs even after they have failed.
             retains_all_specs: retention::history_period(self.view, self.stack).is_some(),
+            waives_restore_point: self.waives_restore_point,
             is_rollback: header.target_revision.is_some(),
             target_revision: header.target_revision.unwrap_or_default(),
             progress_deadline: header.progress_deadline,

@@ -35,6 +35,7 @@ mirror!(Deployment {
     provenance: filled,
     is_first: same,
     retains_all_specs: same,
+    waives_restore_point: same,
     is_rollback: same,
     target_revision: same,
     services: list,
@@ -151,6 +152,7 @@ mirror!(DeployOptions {
     prune: same,
     run_ended: same,
     is_partial: same,
+    waives_restore_point: same,
     node: maybe_id,
     failure_action: word,
 } as { progress_deadline_ns = progress_deadline: span });

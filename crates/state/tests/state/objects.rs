@@ -359,6 +359,7 @@ fn revision_holds_only_the_version_that_its_rollback_restores() {
         provenance: Default::default(),
         is_first: false,
         retains_all_specs: false,
+        waives_restore_point: false,
         is_rollback: false,
         target_revision: 0,
         progress_deadline: Default::default(),

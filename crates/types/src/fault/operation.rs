@@ -291,6 +291,9 @@ faults! {
         /// A release started although a volume with history got no restore point.
         NoRestorePoint "no_restore_point" { volume: String, cause: Box<OperationFault> }
             => format!("this release started without a restore point of volume {volume}");
+        /// The first attempt at a restore point ran out of time. The second one may pause the tasks for longer.
+        PointRepeated "restore_point_repeated" { cause: Box<OperationWarning> }
+            => "the restore point is taken again";
         /// The new snapshot is saved, but expired ones are still in the repository.
         NotPruned "backups_not_pruned" { cause: Box<CopyFault> } => "old backups were not removed";
         /// The backup found that all earlier snapshots are gone.

@@ -52,6 +52,8 @@ faults! {
         /// A node doesn't start the service's image until a user asks for it, because a newer image has
         /// changed the volume.
         ImageAwaitsRequest "image_awaits_request" { why: String } => why;
+        /// The release stopped before its migration, which had no restore point.
+        MigrationRefused "migration_refused" { cause: Box<TaskFault> } => "the migration did not run";
         /// The data for a new fork could not be copied. Its source is unchanged.
         ForkCopyFailed "fork_copy_failed" { stack: String, cause: Box<OperationFault> }
             => format!("fork {stack} got no data");

@@ -214,6 +214,9 @@ faults! {
         /// The task waits for the end of a move, a restore or another operation on its volume.
         AwaitsVolumeOperation "awaits_volume_operation" { volume: String, operation: String }
             => format!("waits for the {operation} of volume {volume}");
+        /// A migration doesn't start, because a volume with history got no restore point.
+        LacksRestorePoint "lacks_restore_point" { volume: String, cause: Box<Fault>, remedy: Advice }
+            => format!("volume {volume} got no complete restore point");
         /// No task can use one of the volumes now. The cause is the volume's fault, and has the message.
         VolumeUnusable "volume_unusable" { volume: String, cause: Box<Fault> } => "";
         /// The task needs two volumes that are on different nodes. `absent` is set if one of these nodes

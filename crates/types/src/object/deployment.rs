@@ -42,6 +42,8 @@ pub struct Deployment {
     pub is_first: bool,
     /// The stack has history, so a restore may return to these specs even if they have failed.
     pub retains_all_specs: bool,
+    /// Its migrations run even if a volume with history gets no restore point.
+    pub waives_restore_point: bool,
     /// Whether `swarm stack rollback` ordered it.
     pub is_rollback: bool,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.

@@ -9,7 +9,9 @@ use std::time::Duration;
 use super::Meta;
 use super::lease::VolumeLease;
 use super::volume_image::{ImageGuard, ImageRecord};
-use super::volume_operation::{Operation, OperationKind, OperationPhase, VolumeActivity};
+use super::volume_operation::{
+    Operation, OperationKind, OperationPhase, ReleasePoint, VolumeActivity,
+};
 use crate::spec::Annotations;
 use crate::volume_names::original;
 use crate::volume_policy::{SHARED_LABEL, VolumePolicy};
@@ -172,6 +174,12 @@ impl Volume {
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         let activity = &self.activity;
         activity.operation.iter().chain(&activity.standby_round).chain(&activity.snapshot)
+    }
+
+    /// Whether its last restore point [is repeated](ReleasePoint::is_repeated).
+    #[must_use]
+    pub fn repeats_restore_point(&self) -> bool {
+        self.activity.release_point.as_ref().is_some_and(ReleasePoint::is_repeated)
     }
 
     /// The first of [`Self::operations`].

@@ -81,6 +81,14 @@ pub struct ReleasePoint {
     pub warning: Option<OperationWarning>,
 }
 
+impl ReleasePoint {
+    /// Whether its first attempt has run out of time, and the second one is due or running.
+    #[must_use]
+    pub const fn is_repeated(&self) -> bool {
+        matches!(self.warning, Some(OperationWarning::PointRepeated { .. }))
+    }
+}
+
 /// An orphaned task that may still write to a volume. The record outlives the task and its service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OrphanedWriter {

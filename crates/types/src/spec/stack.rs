@@ -111,6 +111,8 @@ pub struct DeployOptions {
     pub run_ended: bool,
     /// The user has named the services of the request. The other services of the stack must not change.
     pub is_partial: bool,
+    /// Migrations run even if a volume with history gets no restore point.
+    pub waives_restore_point: bool,
     /// The node on which `swarm up` runs. New host folders are there, unless constraints choose.
     pub node: Option<NodeId>,
     /// The action for a failed service that specifies neither `pause` nor `continue`.
@@ -125,6 +127,7 @@ impl Default for DeployOptions {
             prune: false,
             run_ended: false,
             is_partial: false,
+            waives_restore_point: false,
             node: None,
             failure_action: FailureAction::Rollback,
             progress_deadline: defaults::PROGRESS_DEADLINE,

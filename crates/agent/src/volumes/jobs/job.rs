@@ -137,7 +137,9 @@ impl Job {
             let limits = self.group_policies(volume).into_iter().filter_map(|it| it.max_pause);
             Some((volume.name().to_owned(), limits.min()?))
         });
-        PauseRules { labeled: labeled.collect(), node: Some(&self.node) }
+        let is_repeat = self.operation.kind == OperationKind::Snapshot
+            && self.spec.volumes.iter().any(|it| it.repeats_restore_point());
+        PauseRules { labeled: labeled.collect(), node: Some(&self.node), is_repeat }
     }
 
     pub(super) fn estimate(&self) -> MutexGuard<'_, OperationProgress> {

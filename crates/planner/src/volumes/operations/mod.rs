@@ -26,8 +26,10 @@ mod budget;
 mod conversion;
 mod failover;
 mod jobs;
+pub(crate) mod migration_guard;
 mod obsolete;
 mod point;
+mod point_repeat;
 pub(crate) mod refusal;
 pub(crate) mod release_point;
 mod report;
@@ -129,7 +131,8 @@ fn next_step(builder: &mut PlanBuilder<'_>, volume: &Volume, add_specs: AddSpecs
     for running in Running::all_of(view, volume) {
         step = step.or_else(|| advance::step(builder, &running, add_specs));
     }
-    step.or_else(|| release_point::step(builder, volume))
+    step.or_else(|| point_repeat::step(builder, volume))
+        .or_else(|| release_point::step(builder, volume))
         .or_else(|| auto_failover::step(builder, volume))
         .or_else(|| timer::step(builder, volume))
 }

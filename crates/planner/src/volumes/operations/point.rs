@@ -12,6 +12,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::{Operation, OperationKind, OperationPhase};
+use swarm_types::volume_policy::PLAIN_MAX_PAUSE;
 use swarm_types::{ClusterTime, NodeId, Volume, VolumeId};
 
 use super::running::{Running, Step, VolumeDecision};
@@ -99,7 +100,7 @@ pub(super) fn await_nodes(view: &Snapshot, running: &Running<'_>, now: ClusterTi
     // Before `Copying`, the nodes of a backup wait for each other.
     let is_at_barrier = operation.phase != OperationPhase::Copying;
     let limit = match operation.kind {
-        OperationKind::Snapshot => SNAPSHOT_TIMEOUT,
+        OperationKind::Snapshot => SNAPSHOT_TIMEOUT.saturating_add(time_for_long_pause(running)),
         OperationKind::Backup if operation.is_scheduled && is_at_barrier => BARRIER_TIMEOUT,
         _ => return Step::Wait(None),
     };
@@ -110,4 +111,13 @@ pub(super) fn await_nodes(view: &Snapshot, running: &Running<'_>, now: ClusterTi
     let late = running.parts().into_iter().filter(|part| part.operation.reported.is_none());
     let nodes = late.map(|part| node_name(view, part.operation.node)).collect();
     Step::Decide(running.fail(OperationFault::NodesLate { nodes, limit }, now))
+}
+
+/// The second attempt at a restore point has time for its longest pause. The first gets none.
+fn time_for_long_pause(running: &Running<'_>) -> Duration {
+    let volumes = running.volumes.iter().map(|(volume, _)| *volume);
+    if !volumes.clone().any(Volume::repeats_restore_point) {
+        return Duration::ZERO;
+    }
+    volumes.filter_map(|it| it.policy().max_pause).fold(PLAIN_MAX_PAUSE, Duration::max)
 }

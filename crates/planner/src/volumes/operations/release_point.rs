@@ -1,8 +1,9 @@
 //! Takes a restore point before each release, and holds the release's tasks back until then.
 //!
 //! A release is a deployment, or a user's change of what a service runs. Each volume with history records
-//! the last log entry that it has handled, so a new leader finds the same work. The release never fails for
-//! its restore point: it may be the repair. It warns instead.
+//! the last log entry that it has handled, so a new leader finds the same work. An attempt that runs out of
+//! time gets a [`point_repeat`]. Without its restore point, the release continues with a warning, unless the
+//! [`migration_guard`] stops it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use swarm_types::{ClusterTime, Service, Volume, VolumeId};
 use super::point::Point;
 use super::running::{Step, VolumeDecision};
 use super::start::{OperationRequest, check};
+use super::{migration_guard, point_repeat};
 use crate::facts::mounts::{Mounter, users_of};
 use crate::plan::builder::{NO_SERVICE, PlanBuilder, UnmetDependency};
 use crate::volumes::group::{VolumeGroup, is_node_unreachable};
@@ -59,6 +61,11 @@ fn oldest_pending(view: &Snapshot, volume: &Volume) -> Option<Release> {
     updates.chain(deployments).filter(|release| release.index > handled(volume)).min()
 }
 
+/// Whether a release waits for a restore point of the volume that has yet to start.
+pub(super) fn is_pending(view: &Snapshot, volume: &Volume) -> bool {
+    oldest_pending(view, volume).is_some()
+}
+
 /// The releases among the service's revisions.
 fn releases_of(service: &Service) -> impl Iterator<Item = Release> {
     let revisions = service.revisions.iter().filter(move |revision| is_release(service, revision));
@@ -83,7 +90,10 @@ pub(crate) fn is_release(service: &Service, revision: &Revision) -> bool {
 }
 
 /// The volumes with history that a release of the service may change.
-fn at_risk<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item = &'v Volume> {
+pub(super) fn at_risk<'v>(
+    view: &'v Snapshot,
+    service: &'v Service,
+) -> impl Iterator<Item = &'v Volume> {
     let stack = service.spec.annotations.stack();
     let volumes = view.volumes().map(|it| &**it).filter(|it| it.history().is_some());
     volumes.filter(move |volume| {
@@ -93,10 +103,17 @@ fn at_risk<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item =
 }
 
 /// Why the service's new tasks must wait: it has changed with or since a release whose restore point is still
-/// pending or running. `None` if they needn't wait.
+/// pending or running, or is missing before a migration. `None` if they needn't wait.
 pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    let changed_in = service.current_revision()?.index;
-    let volume = at_risk(view, service).find(|volume| holds_back(view, volume, changed_in))?;
+    at_risk(view, service).next()?;
+    // A migration that an earlier release has left unstarted waits for the restore points of later ones too.
+    let changed_in = match migration_guard::unstarted_run(view, service) {
+        Some(_) => u64::MAX,
+        None => service.current_revision()?.index,
+    };
+    let Some(volume) = at_risk(view, service).find(|it| holds_back(view, it, changed_in)) else {
+        return migration_guard::hold(view, service);
+    };
     // A volume outside the pool gets no restore point. The tasks only wait until `step` has recorded that.
     let is_pooled = VolumeGroup::of(view, volume).unconverted(view).is_empty();
     let operation = if is_pooled { OperationKind::Snapshot.as_str() } else { "leader's check" };
@@ -110,14 +127,15 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
 /// Whether the change in the log entry `changed_in` waits for a restore point of the volume.
 fn holds_back(view: &Snapshot, volume: &Volume, changed_in: u64) -> bool {
     let activity = &volume.activity;
-    let is_running = activity.snapshot.as_ref().is_some_and(|operation| operation.is_scheduled);
+    let is_running = activity.snapshot.as_ref().is_some_and(|operation| operation.is_scheduled)
+        || point_repeat::is_due(volume);
     // A release's restore point is being taken, and this change came with or after that release.
     if is_running && activity.release_point.as_ref().is_some_and(|point| point.first <= changed_in)
     {
         return true;
     }
     // No restore point has covered this change yet, and one is about to start.
-    changed_in > handled(volume) && oldest_pending(view, volume).is_some()
+    changed_in > handled(volume) && is_pending(view, volume)
 }
 
 /// Warns in a plan of each volume that cannot get a restore point yet. `after` is the state just after the release.
@@ -154,7 +172,14 @@ pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
         let covered = point.first..=point.last;
         let is_for_service =
             service.revisions.iter().any(|revision| covered.contains(&revision.index));
-        if is_for_service && !is_in_plan(warning) {
+        // The release hasn't started, and its failure says why.
+        let is_stopped = || {
+            view.services_in(&volume.stack).any(|other| {
+                other.current_revision().is_some_and(|it| covered.contains(&it.index))
+                    && migration_guard::refusal(view, other).is_some()
+            })
+        };
+        if is_for_service && !point.is_repeated() && !is_in_plan(warning) && !is_stopped() {
             // Users with the viewer role see this text, and it can't be redacted later, so command output is left out.
             texts.push(warning.to_fault().without_output().with_advice());
         }
@@ -178,7 +203,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     for other in saved_with(view, volume) {
         let Some(other_release) = oldest_pending(view, other) else { continue };
         // An earlier restore point is still being taken.
-        if other.activity.snapshot.is_some() {
+        if is_taking_point(other) {
             return Step::Wait(Some(now.after(RETRY)));
         }
         let warning = if other.copy.has_data() {
@@ -206,10 +231,10 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     for (other, operation) in point.operations(view, &request, now) {
         // A group can include volumes that the first loop has skipped, and one of them may still be taking an
         // earlier restore point.
-        if other.activity.snapshot.is_some() {
+        if is_taking_point(other) {
             return Step::Wait(Some(now.after(RETRY)));
         }
-        let data_revision = revision_before(view, &other.stack, release);
+        let data_revision = revision_before(view, &other.stack, release.index);
         let activity = &mut changed.entry(other.id).or_insert_with(|| other.clone()).activity;
         activity.snapshot = Some(Operation { is_scheduled: true, data_revision, ..operation });
     }
@@ -218,6 +243,10 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         decision.set(updated, updated.activity.clone());
     }
     Step::Decide(decision)
+}
+
+fn is_taking_point(volume: &Volume) -> bool {
+    volume.activity.snapshot.is_some() || volume.repeats_restore_point()
 }
 
 /// The volumes that share a restore point with `volume`: those of its stack, or its group without a stack.
@@ -234,12 +263,11 @@ fn will_pass(view: &Snapshot, volume: &Volume, fault: &OperationFault) -> bool {
         && !is_node_unreachable(view, volume.node)
 }
 
-/// The stack's last deployment before the release. The data in the restore point belongs to it.
-fn revision_before(view: &Snapshot, stack: &str, release: Release) -> Option<StackRevision> {
+/// The stack's last deployment before the log entry `release`. The data in the restore point belongs to it.
+pub(super) fn revision_before(view: &Snapshot, stack: &str, release: u64) -> Option<StackRevision> {
     // The deployments come oldest first.
-    let earlier = view
-        .deployments_of(stack)
-        .take_while(|deployment| deployment.meta.spec_version < release.index);
+    let earlier =
+        view.deployments_of(stack).take_while(|deployment| deployment.meta.spec_version < release);
     let previous = earlier.last()?;
     Some(StackRevision { deployment: previous.id, number: previous.revision })
 }

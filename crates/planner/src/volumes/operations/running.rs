@@ -18,7 +18,7 @@ use swarm_types::{
     Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Timestamp, Volume,
 };
 
-use super::{auto_failover, failover, obsolete, restore, retry};
+use super::{auto_failover, failover, obsolete, point_repeat, restore, retry};
 use crate::facts::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::history::stack_revision;
@@ -333,7 +333,8 @@ pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivi
         if operation.kind == OperationKind::Snapshot
             && let Some(point) = &mut activity.release_point
         {
-            point.warning = restore_point_warning(volume, outcome);
+            let warning = restore_point_warning(volume, outcome);
+            point.warning = warning.map(|it| point_repeat::after_attempt(point, it));
         }
     }
     // Only the last outcome of each kind is kept.

@@ -356,6 +356,10 @@ pub(super) fn check<'v>(
         // the members that are already on the target.
         group.volumes.retain(|member| member.id == volume.id || member.node != request.node);
     }
+    if kind == OperationKind::Snapshot {
+        // The release may add a volume to the group, which has nothing to save yet.
+        group.volumes.retain(|member| member.id == volume.id || member.copy.has_data());
+    }
     let node = choose_node(view, volume, &group, request, now, &mut warnings)?;
     if kind == RestoreAs {
         check_free_name(view, &request.new_volume, None)?;

@@ -1,14 +1,16 @@
 //! Releases of a stack whose database has history.
 
-use swarm_planner::{JobReport, REVISION_LIMIT, image_needs, report_job};
+use std::collections::BTreeSet;
+
+use swarm_planner::{JobReport, REVISION_LIMIT, RollbackTarget, image_needs, report_job};
 use swarm_types::advice::Loss;
-use swarm_types::fault::{JobFault, OperationWarning};
-use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
+use swarm_types::fault::{CopyFault, JobFault, OperationWarning, RolloutFault};
+use swarm_types::object::deployment::DeploymentState::{self, Completed, Failed, RolledBack};
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
 use swarm_types::spec::mount::{Mount, VolumeOptions};
-use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::volume_policy::HISTORY_LABEL;
+use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, HISTORY_LABEL, MAX_PAUSE_LABEL};
 use swarm_types::{Change, Origin};
 
 use super::{MIGRATION_MODES, Rig, SECOND, container, service, stack, with_migration, with_secret};
@@ -92,7 +94,7 @@ fn migration_waits_for_a_restore_point_of_the_previous_revision() {
 fn release_continues_with_a_warning_if_its_restore_point_fails_or_hangs() {
     let ends: [fn(&mut Rig); 2] = [
         |rig| send(rig, &JobReport::Failed(JobFault::PointInterrupted.into())),
-        |rig| rig.pass(20),
+        |rig| rig.pass(61),
     ];
     for end in ends {
         let mut rig = deployed(&web("web:1"));
@@ -105,6 +107,148 @@ fn release_continues_with_a_warning_if_its_restore_point_fails_or_hangs() {
         assert!(warnings(&rig).contains("without a restore point of volume pg"));
         assert_eq!((release(&mut rig, &web("web:3")), warnings(&rig)), (Completed, String::new()));
     }
+}
+
+fn miss_pause(rig: &mut Rig) {
+    rig.world.settle();
+    send(rig, &JobReport::Failed(CopyFault::PauseExceeded { limit: DEFAULT_MAX_PAUSE }.into()));
+    rig.world.settle();
+}
+
+/// Lets both attempts end with snapshots of different instants.
+fn thaw_early(rig: &mut Rig) {
+    rig.world.settle();
+    let mut attempts = BTreeSet::new();
+    while let Some(Operation { id, phase, .. }) = point(rig) {
+        attempts.insert(id);
+        let (pauses, age, snapshots) = Default::default();
+        let warnings = vec![OperationWarning::NotOneInstant { volumes: vec!["pg".to_owned()] }];
+        send(rig, &JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings }));
+        rig.world.settle();
+    }
+    assert_eq!(attempts.len(), 2);
+}
+
+fn fill_pool(rig: &mut Rig) {
+    rig.world.settle();
+    send(rig, &JobReport::Failed(CopyFault::NoSpace { needed: 1, free: 0 }.into()));
+}
+
+#[test]
+fn restore_point_that_misses_its_pause_limit_is_taken_again_before_the_migration() {
+    for mode in MIGRATION_MODES {
+        let mut rig = deployed(&migrating(mode, 1));
+        rig.submit(&migrating(mode, 2), DeployOptions::default());
+
+        miss_pause(&mut rig);
+        rig.pass(30);
+
+        assert_eq!(rig.started("ends"), ["ends:1"], "{mode:?}");
+        assert!(rig.world.view().volume_by_name("pg").unwrap().repeats_restore_point());
+        assert_eq!(point(&rig).unwrap().data_revision.unwrap().number, 1);
+        complete_point(&mut rig);
+        assert_eq!((rig.finish(), warnings(&rig)), (Completed, String::new()));
+        assert_eq!(rig.started("ends"), ["ends:1", "ends:2"], "{mode:?}");
+    }
+}
+
+#[test]
+fn release_stops_before_its_migration_without_a_restore_point_unless_it_waives_that() {
+    type Failure = fn(&mut Rig);
+    let failures: [(Option<&str>, Failure); 5] = [
+        (None, |rig| (0..2).for_each(|_| miss_pause(rig))),
+        (Some("2s"), miss_pause),
+        (None, thaw_early),
+        (None, fill_pool),
+        (None, |rig| rig.pass(62)),
+    ];
+    let actions = [(FailureAction::Rollback, RolledBack), (FailureAction::Pause, Failed)];
+    for mode in MIGRATION_MODES {
+        for (max_pause, fail) in failures {
+            for (failure_action, end) in actions {
+                // The database depends on no migration, and must not get its new image either.
+                let files = |version| {
+                    let mut stack = migrating(mode, version);
+                    let db = container(&mut stack.services[2].spec);
+                    db.image = format!("db:{version}");
+                    let labels = &mut db.mounts[0].volume.as_mut().unwrap().labels;
+                    labels.extend(max_pause.map(|it| (MAX_PAUSE_LABEL.to_owned(), it.to_owned())));
+                    stack
+                };
+                let options = DeployOptions { failure_action, ..DeployOptions::default() };
+                let mut rig = deployed(&files(1));
+                let starts = rig.starts.len();
+                for _ in 0..2 {
+                    rig.submit(&files(2), options);
+
+                    fail(&mut rig);
+
+                    assert_eq!((rig.finish(), point(&rig)), (end, None), "{mode:?}");
+                    rig.pass(5);
+                    assert_eq!(rig.starts[starts..], [], "{mode:?} {end:?}");
+                    let fault = rig.newest().failures[0].fault.clone();
+                    assert!(matches!(fault, RolloutFault::MigrationRefused { .. }), "{fault}");
+                    assert!(fault.with_advice().contains("--without-restore-point"));
+                    assert_eq!(warnings(&rig), "");
+                }
+
+                rig.submit(&files(2), DeployOptions { waives_restore_point: true, ..options });
+                fail(&mut rig);
+
+                assert_eq!(rig.finish(), Completed, "{mode:?} {end:?}");
+                assert_eq!(rig.started("ends"), ["ends:1", "ends:2"]);
+                assert!(warnings(&rig).contains("volume pg"));
+            }
+        }
+    }
+}
+
+#[test]
+fn migration_of_an_update_by_hand_waits_until_a_deploy_gets_a_restore_point() {
+    for mode in MIGRATION_MODES {
+        let mut rig = deployed(&migrating(mode, 1));
+        let edit = |it: &mut ServiceSpec| container(it).image = "ends:2".to_owned();
+        let mut changes = rig.plan_update("migrate", edit).unwrap().changes;
+        let origin = Origin { caller: "ann".to_owned(), ..Origin::default() };
+        changes.insert(0, Change::Origin(Box::new(origin)));
+        rig.world.change_all(changes);
+
+        fill_pool(&mut rig);
+        rig.pass(30);
+        let files = with_database(with_migration(mode, "ends:2", "app:1"), Some("24h"));
+        rig.submit(&files, DeployOptions::default());
+        rig.pass(10);
+
+        assert_eq!(rig.started("ends"), ["ends:1"], "{mode:?}");
+        complete_point(&mut rig);
+        assert_eq!(rig.finish(), Completed);
+        assert_eq!(rig.started("ends"), ["ends:1", "ends:2"], "{mode:?}");
+    }
+}
+
+#[test]
+fn rollback_waits_for_no_second_attempt_and_needs_no_restore_point() {
+    for mode in MIGRATION_MODES {
+        let mut rig = deployed(&migrating(mode, 1));
+        assert_eq!(release(&mut rig, &migrating(mode, 2)), Completed);
+        let plan = rig.plan_rollback(RollbackTarget::Previous).unwrap();
+        rig.propose(&plan);
+
+        miss_pause(&mut rig);
+
+        assert_eq!((point(&rig), rig.finish()), (None, Completed));
+        assert_eq!(rig.service("app").spec.image(), "app:1");
+    }
+}
+
+#[test]
+fn volume_that_a_release_adds_to_the_database_does_not_prevent_the_restore_point() {
+    let mode = MIGRATION_MODES[0];
+    let mut rig = deployed(&migrating(mode, 1));
+    let mut next = migrating(mode, 2);
+    container(&mut next.services[2].spec).mounts.push(mount("wal"));
+
+    assert_eq!((release(&mut rig, &next), warnings(&rig)), (Completed, String::new()));
 }
 
 #[test]
@@ -131,14 +275,9 @@ fn failed_release_offers_a_restore_point_that_is_not_of_one_instant() {
     let mode = MIGRATION_MODES[0];
     let mut rig = deployed(&migrating(mode, 1));
     let next = with_database(with_migration(mode, "crash:2", "app:2"), Some("24h"));
-    rig.submit(&next, DeployOptions::default());
-    rig.world.settle();
+    rig.submit(&next, DeployOptions { waives_restore_point: true, ..DeployOptions::default() });
 
-    while let Some(Operation { phase, .. }) = point(&rig) {
-        let (pauses, age, snapshots) = Default::default();
-        let warnings = vec![OperationWarning::NotOneInstant { volumes: vec!["pg".to_owned()] }];
-        send(&mut rig, &JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings }));
-    }
+    thaw_early(&mut rig);
 
     assert_eq!(rig.finish(), RolledBack);
     assert!(rig.newest().offers_data_rollback);

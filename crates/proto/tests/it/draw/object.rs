@@ -156,7 +156,7 @@ fields! {
     }
     Deployment {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
-        progress_deadline, services, versions, status, provenance, retains_all_specs
+        progress_deadline, services, versions, status, provenance, retains_all_specs, waives_restore_point
     }
     Provenance { commit, subject, message }
     Commit { id, is_dirty }

@@ -81,6 +81,9 @@ pub(crate) struct OnFailure {
         hide_possible_values = true
     )]
     failure_action: FailureAction,
+    /// Run migrations even if a volume with history gets no restore point
+    #[arg(long)]
+    without_restore_point: bool,
     #[command(flatten)]
     deadline: Deadline,
 }
@@ -96,6 +99,7 @@ impl OnFailure {
     pub(crate) fn options(&self) -> DeployOptions {
         DeployOptions {
             failure_action: self.failure_action,
+            waives_restore_point: self.without_restore_point,
             progress_deadline: self.deadline.progress_deadline,
             ..DeployOptions::default()
         }

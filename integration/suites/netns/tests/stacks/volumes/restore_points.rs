@@ -123,3 +123,50 @@ fn stack_backup_shows_one_instant_of_plain_volumes_on_two_nodes() {
     let [even, odd] = rig.counts("1", 1);
     assert!(even >= before[0] && even.abs_diff(odd) == 1, "{even} and {odd}, after {before:?}");
 }
+
+/// No freeze of two volumes fits into a millisecond.
+const MIGRATING: &str = r#"
+services:
+  db:
+    image: busybox:test
+    stop_signal: KILL
+    command: [sleep, "1000000"]
+    volumes: [data:/data, wal:/wal]
+    deploy:
+      placement: {constraints: [node.hostname==m1]}
+  migrate:
+    image: busybox:test
+    command: [sh, -c, "echo VERSION >>/data/log"]
+    volumes: [data:/data]
+    deploy: {mode: replicated-job}
+volumes:
+  data:
+    labels: &history {swarm.volume.history: 1h, swarm.volume.max-pause: 1ms}
+  wal:
+    labels: *history
+"#;
+
+#[test]
+#[ignore = "needs root"]
+fn migration_runs_without_its_restore_point_only_with_the_option() {
+    let cluster = Cluster::up(0);
+    cluster.load_image();
+    let rig = Rig { folder: Folder::new(&cluster, "m1"), cluster };
+    let deploy = |version: &str, command: &str| {
+        rig.folder.write("compose.yaml", &MIGRATING.replace("VERSION", version));
+        rig.swarm(command)
+    };
+    let _ = deploy("1", "up -p shop --yes").ok();
+
+    for command in ["up -p shop --yes", "stack deploy -c compose.yaml shop"] {
+        let stopped = deploy("2", command);
+
+        assert_eq!(stopped.code, Some(1), "{stopped}");
+        for part in ["pause limit exceeded", "--without-restore-point"] {
+            assert!(stopped.stderr.contains(part), "{stopped}");
+        }
+        assert_eq!(rig.log("m1", "shop_data"), "1");
+    }
+    let _ = deploy("2", "up -p shop --yes --without-restore-point").ok();
+    assert_eq!(rig.log("m1", "shop_data"), "1 2");
+}
