@@ -1,10 +1,9 @@
 //! Typed access to a parsed file. Each error carries the path of its value.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde_json::{Map, Value};
-use swarm_types::text::grammar::InvalidValue;
+use swarm_types::text::grammar::{self, InvalidValue};
 
 use crate::error::{Fault, Path};
 use crate::model::{Extras, Period};
@@ -96,12 +95,19 @@ impl Item {
         value.ok_or_else(|| self.wrong("true or false"))
     }
 
-    /// A duration such as `1m30s`; a number counts nanoseconds, as in Docker.
+    /// A duration such as `1m30s`. Only 0 needs no unit.
     pub(crate) fn period(self) -> Read<Period> {
-        if let Some(nanos) = self.value.as_u64() {
-            return Ok(Period(Duration::from_nanos(nanos)));
-        }
-        self.parse(swarm_types::text::grammar::duration).map(Period)
+        self.parse(|text| {
+            grammar::duration(text).map_err(|error| {
+                let seconds = format!("{text}s");
+                if text.parse::<f64>().is_ok() && grammar::duration(&seconds).is_ok() {
+                    format!("a duration needs a unit: for seconds, write {seconds}").into()
+                } else {
+                    error
+                }
+            })
+        })
+        .map(Period)
     }
 
     /// Reads the text with one of the grammars of flags.
@@ -222,4 +228,52 @@ fn distance(a: &str, b: &str) -> usize {
         }
     }
     row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Dialect;
+    use crate::tests::read_as;
+
+    const DURATIONS: [&str; 11] = [
+        "stop_grace_period",
+        "healthcheck.interval",
+        "healthcheck.timeout",
+        "healthcheck.start_period",
+        "healthcheck.start_interval",
+        "deploy.update_config.delay",
+        "deploy.update_config.monitor",
+        "deploy.rollback_config.delay",
+        "deploy.rollback_config.monitor",
+        "deploy.restart_policy.delay",
+        "deploy.restart_policy.window",
+    ];
+
+    /// Compose 5.5 and `docker stack` 28.2 refuse the same values, and also a 0 without quotes.
+    #[test]
+    fn duration_without_unit_is_refused_with_its_spelling() {
+        let cases = [
+            ("30", Some("30s")),
+            ("'30'", Some("30s")),
+            ("'${COUNT}'", Some("3s")),
+            ("1.5", Some("1.5s")),
+            ("0", None),
+            ("'0'", None),
+            ("500ms", None),
+        ];
+        for key in DURATIONS {
+            for (value, spelling) in cases {
+                let nest = |inner, key| format!("{{{key}: {inner}}}");
+                let service = key.rsplit('.').fold(value.to_owned(), nest);
+                let expected = spelling.map(|it| {
+                    format!("services.a.{key}: a duration needs a unit: for seconds, write {it}")
+                });
+                for dialect in [Dialect::Compose, Dialect::Stack] {
+                    let error = read_as(&format!("services: {{a: {service}}}"), dialect).err();
+
+                    assert_eq!(error.map(|it| format!("{}: {}", it.path, it.reason)), expected);
+                }
+            }
+        }
+    }
 }

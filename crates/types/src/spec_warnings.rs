@@ -9,6 +9,7 @@ use crate::object::volume::has_compose_rules;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::{EndpointMode, ServiceMode, ServiceSpec, UpdateOrder};
+use crate::text::format_duration;
 use crate::{Role, log};
 
 /// Where a Docker Engine keeps its files.
@@ -52,6 +53,12 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Notices {
         )));
     }
     let Some(container) = spec.task.container() else { return spec_warnings };
+    if container.grace_period() != container.stop_grace_period {
+        let period = format_duration(container.grace_period());
+        spec_warnings.push(Notice::about(name, |name| format!(
+            "service {name} gets {period} to stop, because its grace period is below 1ms: check the unit"
+        )));
+    }
     spec_warnings.extend(traefik_middlewares(spec, container));
     spec_warnings.extend(socket_rights(name, container));
     for mount in container.mounts.iter().filter(|mount| is_of_engine(mount)) {

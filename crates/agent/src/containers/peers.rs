@@ -159,7 +159,7 @@ impl Owner {
     }
 
     async fn rejoin(&mut self) -> Result<(), ContainerError> {
-        let grace = self.task.spec().container().map(|it| it.stop_grace_period);
+        let grace = self.task.spec().container().map(|it| it.grace_period());
         let exit = self.parts.executor.stop(self.id(), grace.unwrap_or_default()).await?;
         self.ended(exit).await;
         let started = self.start().await;

@@ -202,7 +202,7 @@ impl Owner {
         }
         self.record.stopped = true;
         self.keep_for_removal().await?;
-        let own = self.task.spec().container().map(|it| it.stop_grace_period);
+        let own = self.task.spec().container().map(|it| it.grace_period());
         let grace = how.grace.or(own).unwrap_or_default();
         let own = self.task.spec().container().and_then(|it| it.stop_signal.parse().ok());
         let signal = how.signal.or(own).unwrap_or(Signal::TERM);

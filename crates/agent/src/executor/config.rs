@@ -23,7 +23,7 @@ use super::template::{NodeFacts, Placeholders};
 use super::{ExecError, mounts, writers};
 
 /// Label with the grace period in milliseconds. It is needed to stop a container whose task is
-/// unknown.
+/// unknown. It is at least 1: containers of version 0.9 have a 0 also for a period that lacks its unit.
 const GRACE: &str = "io.swarm.grace-ms";
 /// Label of a sidecar that stops before its primary, with the id of that task.
 const STOPS_BEFORE: &str = "io.swarm.stops-before";
@@ -286,6 +286,7 @@ fn ports(task: &Task) -> Vec<PortConfig> {
 /// The grace period of a container; the default of services if the container has none.
 pub(crate) fn grace(labels: &BTreeMap<String, String>) -> Duration {
     let millis = labels.get(GRACE).and_then(|millis| millis.parse().ok());
+    let millis = millis.filter(|millis| *millis != 0);
     millis.map_or(swarm_types::defaults::STOP_GRACE_PERIOD, Duration::from_millis)
 }
 
@@ -326,7 +327,7 @@ fn hostname(
 
 fn labels(task: &Task, spec: &ContainerSpec) -> BTreeMap<String, String> {
     let mut labels = spec.labels.clone();
-    labels.insert(GRACE.to_owned(), spec.stop_grace_period.as_millis().to_string());
+    labels.insert(GRACE.to_owned(), spec.grace_period().as_millis().max(1).to_string());
     labels.retain(|key, _| key != STOPS_BEFORE && key != STOPS_AFTER);
     let order = if task.outlives_primary { STOPS_AFTER } else { STOPS_BEFORE };
     labels.extend(task.primary.map(|primary| (order.to_owned(), primary.to_string())));

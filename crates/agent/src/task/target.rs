@@ -52,7 +52,7 @@ impl Target {
 
 /// Time a task has between stop signal and SIGKILL.
 pub(crate) fn grace(task: &Task) -> Duration {
-    task.spec().container().map(|container| container.stop_grace_period).unwrap_or_default()
+    task.spec().container().map(|container| container.grace_period()).unwrap_or_default()
 }
 
 /// Bytes of memory that a task may use; 0 means no limit.

@@ -49,7 +49,8 @@ pub struct ContainerSpec {
     pub read_only: bool,
     /// Volumes, binds and tmpfs.
     pub mounts: Vec<Mount>,
-    /// Time between stop signal and SIGKILL; zero kills at once.
+    /// Time between stop signal and SIGKILL; zero kills at once. To stop a container, use
+    /// [`Self::grace_period`].
     pub stop_grace_period: Duration,
     /// Health check; `None` means the image's.
     pub healthcheck: Option<HealthConfig>,
@@ -113,6 +114,17 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// The time that the container gets between stop signal and SIGKILL.
+    ///
+    /// No program stops within a millisecond. Such a period is a number of seconds that was read as
+    /// nanoseconds, so the default applies.
+    #[must_use]
+    pub fn grace_period(&self) -> Duration {
+        let period = self.stop_grace_period;
+        let lacks_unit = !period.is_zero() && period < Duration::from_millis(1);
+        if lacks_unit { crate::defaults::STOP_GRACE_PERIOD } else { period }
+    }
+
     /// Kind, name and path in the container of each secret and config.
     pub(crate) fn files(&self) -> impl Iterator<Item = (&'static str, &str, String)> {
         let at = |dir: &str, name: &str| Path::new(dir).join(name).to_string_lossy().into_owned();

@@ -87,8 +87,7 @@ impl TaskSpec {
     #[must_use]
     pub fn stop_time(&self) -> Duration {
         let container = self.container();
-        container
-            .map_or(Duration::ZERO, |it| it.shutdown_delay.saturating_add(it.stop_grace_period))
+        container.map_or(Duration::ZERO, |it| it.shutdown_delay.saturating_add(it.grace_period()))
     }
 
     /// The container to run, `None` for the other runtimes.

@@ -253,3 +253,26 @@ fn every_option_of_a_task_reaches_its_container() {
     assert_eq!(config.log, Log::Files { max_bytes: 20_000_000, max_files: 5 });
     assert_eq!(config.log_server, Some(syslog));
 }
+
+#[test]
+fn grace_period_of_nanoseconds_becomes_the_default_on_every_path() {
+    let default = Duration::from_secs(10);
+    let millis = Duration::from_millis;
+    for (written, expected) in [
+        (Duration::from_nanos(30), default),
+        (Duration::from_nanos(999_999), default),
+        (Duration::ZERO, Duration::ZERO),
+        (millis(1), millis(1)),
+        (millis(500), millis(500)),
+    ] {
+        let task = with_container(|container| container.stop_grace_period = written);
+
+        let config = container(&task, &NodeFacts::default()).unwrap();
+
+        assert_eq!(crate::task::target::grace(&task), expected, "the agent's stop");
+        assert_eq!(task.spec().stop_time(), expected, "the managers' deadlines");
+        assert_eq!(grace(&config.labels), expected.max(millis(1)), "the host's shutdown");
+    }
+    let of_older_version = BTreeMap::from([(GRACE.to_owned(), "0".to_owned())]);
+    assert_eq!(grace(&of_older_version), default);
+}

@@ -174,8 +174,7 @@ fn time_to_end(task: &Task, query: &Query) -> Result<Duration, ApiError> {
             "not supported yet: signal for a container of a service: use `docker kill --signal`";
         return Err(ApiError::not_supported(text));
     }
-    let spec = task.spec().container();
-    let own = spec.map_or(Duration::ZERO, |it| it.stop_grace_period + it.shutdown_delay);
+    let own = task.spec().stop_time();
     let requested_timeout =
         query.number::<i64>("t")?.and_then(|seconds| u64::try_from(seconds).ok());
     Ok(requested_timeout.map_or(own, Duration::from_secs))
