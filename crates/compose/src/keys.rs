@@ -11,6 +11,7 @@ use self::Support::{Honoured, Ignored, Unsupported};
 use swarm_types::notice::Notices;
 
 use crate::error::{Fault, Path};
+use crate::fields::Item;
 
 /// What `swarm up` does with a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -197,6 +198,14 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
     ("volumes.*.external", &[(Honoured, "name")]),
 ];
 
+/// The switches among the keys that are not honoured, each with the value that describes Swarm.
+const SWITCHES: [(&str, bool); 4] = [
+    ("attach", false),
+    ("enable_ipv4", true),
+    ("oom_kill_disable", false),
+    ("use_api_socket", false),
+];
+
 /// The keys that are not honoured, each with its path.
 fn not_honoured() -> impl Iterator<Item = (String, Support)> {
     all().filter(|(_, support)| *support != Honoured)
@@ -264,8 +273,8 @@ fn take_below(value: &mut Value, at: &Path, keys: &[&str], found: &mut Vec<Path>
         }
         Value::Object(map) if rest.is_empty() => {
             let value = map.remove(*key).unwrap_or_default();
-            let asks = !matches!(&value, Value::Null | Value::Bool(false)) && value != "";
-            found.extend(asks.then(|| at.child(key)));
+            let item = Item { path: at.child(key), value };
+            found.extend(asks_for_something(key, &item).then_some(item.path));
         }
         Value::Object(map) => {
             if let Some(value) = map.get_mut(*key) {
@@ -273,6 +282,20 @@ fn take_below(value: &mut Value, at: &Path, keys: &[&str], found: &mut Vec<Path>
             }
         }
         _ => {}
+    }
+}
+
+/// Whether the value of a key that isn't honoured differs from what Swarm does anyway.
+fn asks_for_something(key: &str, item: &Item) -> bool {
+    match &item.value {
+        Value::Null => false,
+        Value::String(text) if text.is_empty() => false,
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(entries) => !entries.is_empty(),
+        _ => {
+            let switch = SWITCHES.iter().find(|(name, _)| *name == key);
+            switch.is_none_or(|(_, fixed)| item.clone().truth().ok() != Some(*fixed))
+        }
     }
 }
 

@@ -51,6 +51,36 @@ fn keys_without_support_are_named() {
 }
 
 #[test]
+fn key_is_named_unless_its_value_describes_what_swarm_does() {
+    for (key, value, is_named) in [
+        ("networks.n.enable_ipv4", "false", true),
+        ("networks.n.enable_ipv4", "'${IPV4:-false}'", true),
+        ("networks.n.enable_ipv4", "true", false),
+        ("networks.n.enable_ipv4", "'${YES}'", false),
+        ("networks.n.enable_ipv4", "null", false),
+        ("networks.n.ipam.options", "{}", false),
+        ("services.a.attach", "true", true),
+        ("services.a.oom_kill_disable", "true", true),
+        ("services.a.oom_kill_disable", "'false'", false),
+        ("services.a.use_api_socket", "true", true),
+        ("services.a.use_api_socket", "'${API:-false}'", false),
+        ("services.a.mem_swappiness", "0", true),
+        ("services.a.cpuset", "0", true),
+        ("services.a.domainname", "no", true),
+        ("services.a.domainname", "''", false),
+        ("services.a.post_start", "[]", false),
+    ] {
+        let text = key.rsplit('.').fold(value.to_owned(), |it, key| format!("{{{key}: {it}}}"));
+
+        let mut project = read_as(&text, Dialect::Compose).unwrap();
+        project.ignore_unsupported();
+
+        let warnings = project.warnings;
+        assert_eq!(warnings.iter().any(|it| it.starts_with(key)), is_named, "{text}: {warnings:?}");
+    }
+}
+
+#[test]
 fn the_documentation_has_every_key() {
     let mut expected = "
 `swarm up` knows all keys of the Compose Specification; `stack deploy` knows those of Docker's stacks. This
