@@ -60,9 +60,8 @@ pub(crate) fn interpolate(
 /// Substitutes the variables in one text. The error is a sentence for the user.
 pub(crate) fn text(text: &str, variables: &mut Variables<'_>) -> Result<String, String> {
     expand(text, variables, MAX_DEPTH).map_err(|error| match error {
-        Error::Malformed => {
-            format!("invalid interpolation format in {text:?}; write $$ for a dollar sign")
-        }
+        // The text isn't quoted, because it is often a password with a dollar sign.
+        Error::Malformed => "invalid interpolation format; write $$ for a dollar sign".to_owned(),
         Error::Missing(reason) => reason,
     })
 }
@@ -200,7 +199,7 @@ mod tests {
 
     /// As Docker Compose does; `docker stack deploy` is silent.
     #[test]
-    fn compose_warns_once_about_an_unset_variable_without_a_default() {
+    fn unset_variable_without_a_default_gets_one_warning() {
         let warning = ["variable TAG is not set, and becomes an empty string"];
         for (text, expected) in [
             ("$TAG", &warning[..]),
@@ -211,7 +210,7 @@ mod tests {
             let file = format!("services: {{web: {{image: web, labels: {{a: '{text}'}}}}}}");
 
             assert_eq!(read_as(&file, Dialect::Compose).unwrap().warnings, expected, "{text}");
-            assert!(read_as(&file, Dialect::Stack).unwrap().warnings.is_empty(), "{text}");
+            assert_eq!(read_as(&file, Dialect::Stack).unwrap().warnings, expected, "{text}");
         }
     }
 

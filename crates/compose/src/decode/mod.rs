@@ -76,12 +76,10 @@ impl Context<'_> {
             let mut variables = Variables::new(&lookup, self.dialect);
             let filled = interpolate(&mut top.value, &top.path, &mut variables);
             filled.map_err(|fault| crate::locate(source, fault))?;
-            if self.dialect == Dialect::Compose {
-                for name in variables.unset {
-                    self.warnings.push(Notice::about(&name, |name| {
-                        format!("variable {name} is not set, and becomes an empty string")
-                    }));
-                }
+            for name in variables.unset {
+                self.warnings.push(Notice::about(&name, |name| {
+                    format!("variable {name} is not set, and becomes an empty string")
+                }));
             }
         }
         self.cleared.extend(tags::take(&mut top.value));

@@ -26,11 +26,11 @@ pub(crate) struct Config {
 
 pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
     let (sources, folder) = files::read(&args.files)?;
-    let load = |environment, dialect| {
+    let load = |environment: &Environment, dialect| {
         swarm_compose::load(
             sources.clone(),
             &folder,
-            &environment,
+            environment,
             dialect,
             !args.skip_interpolation,
         )
@@ -39,8 +39,11 @@ pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
     let as_up = project
         .environment()
         .and_then(|(environment, _)| project.with_name(&sources, environment))
-        .and_then(|(_, environment)| Ok(load(environment, Dialect::Compose)?));
-    let project = match (load(Environment::default(), Dialect::Stack), as_up) {
+        .and_then(|(_, environment)| Ok(load(&environment, Dialect::Compose)?));
+    let shell = Environment::default();
+    let as_stack = load(&shell, Dialect::Stack);
+    shell.dotenv_hint(&folder).iter().for_each(|hint| out.warn(hint));
+    let project = match (as_stack, as_up) {
         (Ok(project), _) => project,
         (Err(refusal), Ok(project)) => {
             out.warn(format_args!(

@@ -2,12 +2,13 @@
 
 mod project;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use rustix::fs::{Mode, OFlags};
@@ -39,6 +40,14 @@ pub(crate) struct Environment {
     project_name: Option<String>,
     /// Number of bytes read so far; see [`MAX_TOTAL_BYTES`].
     read: AtomicU64,
+    /// The variables that were asked for, and are not set.
+    unset: Mutex<BTreeSet<String>>,
+}
+
+impl Environment {
+    fn unset(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.unset.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl ClientHost for Environment {
@@ -48,7 +57,11 @@ impl ClientHost for Environment {
         {
             return Some(chosen.clone());
         }
-        std::env::var(name).ok().or_else(|| self.dotenv.get(name).cloned())
+        let value = std::env::var(name).ok().or_else(|| self.dotenv.get(name).cloned());
+        if value.is_none() {
+            self.unset().insert(name.to_owned());
+        }
+        value
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

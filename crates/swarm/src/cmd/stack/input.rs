@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ImageLookup, ResolveImage};
-use swarm_compose::{Dialect, Stack};
+use swarm_compose::{Dialect, Source, Stack};
 use swarm_types::Sensitive;
 use swarm_types::compose_labels::ONE_OFF;
 use swarm_types::spec::service::ServiceSpec;
@@ -62,15 +62,27 @@ impl Files {
     pub(super) fn load(&self, out: &mut Printer) -> anyhow::Result<Stack> {
         let environment = Environment::default();
         let (sources, folder) = files::read(&self.files)?;
-        let mut project =
-            swarm_compose::load(sources, &folder, &environment, Dialect::Stack, true)?;
+        let stack = self.convert(sources, &folder, &environment, out);
+        // The hint also explains an error, as for a required variable.
+        environment.dotenv_hint(&folder).iter().for_each(|hint| out.warn(hint));
+        stack
+    }
+
+    fn convert(
+        &self,
+        sources: Vec<Source>,
+        folder: &Path,
+        environment: &Environment,
+        out: &mut Printer,
+    ) -> anyhow::Result<Stack> {
+        let mut project = swarm_compose::load(sources, folder, environment, Dialect::Stack, true)?;
         if self.ignore_unsupported {
             project.ignore_unsupported();
         }
         project.warnings.drain(..).for_each(|warning| out.warn(warning));
-        project.choose_profiles(&files::profiles(&[], &environment));
+        project.choose_profiles(&files::profiles(&[], environment));
         project.applied_unlike_docker().iter().for_each(|line| out.warn(line));
-        Ok(project.stack(&self.stack, &environment)?)
+        Ok(project.stack(&self.stack, environment)?)
     }
 }
 

@@ -247,6 +247,24 @@ impl Environment {
         names.map(|name| (name.into(), self.variable(name).unwrap_or_default())).collect()
     }
 
+    /// For `stack deploy`, which reads no `.env`: a warning about the variables that the compose files have
+    /// asked for in vain, and that the `.env` beside them or in the working directory sets.
+    pub(crate) fn dotenv_hint(&self, folder: &Path) -> Option<String> {
+        let mut names = BTreeSet::new();
+        for folder in [folder, Path::new(".")] {
+            // An invalid file may belong to another program.
+            let variables = Self::default().dotenv_of(folder, &mut Vec::new()).unwrap_or_default();
+            names.extend(variables.into_keys().filter(|name| self.unset().contains(name)));
+        }
+        let names = Vec::from_iter(names).join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "{DOTENV} sets {names}, but as in Docker, `stack deploy` does not read that file: \
+                 export the variables first, or use `swarm up`"
+            )
+        })
+    }
+
     /// Reads a switch. An empty one is off.
     fn is_on(&self, name: &str) -> anyhow::Result<bool> {
         match self.variable(name).unwrap_or_default().to_lowercase().as_str() {
