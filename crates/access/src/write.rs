@@ -74,7 +74,7 @@ fn check_object(
         }
         (None, Some(Object::Network(_))) => own.check_name("network", &first.name(), first.stack()),
         (Some(Object::Network(old)), Some(Object::Network(new)))
-            if only_outlives_stack(&old.spec, &new.spec) =>
+            if only_relabels(&old.spec, &new.spec) =>
         {
             Ok(())
         }
@@ -98,10 +98,12 @@ fn check_object(
     }
 }
 
-fn only_outlives_stack(old: &NetworkSpec, new: &NetworkSpec) -> bool {
-    let mut marked = old.clone();
-    marked.annotations.outlive_stack();
-    marked == *new && old != new
+/// Whether only labels change, and no setting among them but whether the network outlives its stack.
+fn only_relabels(old: &NetworkSpec, new: &NetworkSpec) -> bool {
+    let mut relabeled = old.clone();
+    relabeled.annotations.labels.clone_from(&new.annotations.labels);
+    relabeled.annotations.fields.outlives_stack |= new.annotations.fields.outlives_stack;
+    relabeled == *new && old != new
 }
 
 fn check_update(

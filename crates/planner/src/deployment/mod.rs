@@ -23,6 +23,7 @@ pub(crate) mod images;
 pub(crate) mod jobs;
 mod later_changes;
 mod moved_tags;
+mod networks;
 mod objects;
 mod old_secrets;
 mod partial;

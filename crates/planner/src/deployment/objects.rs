@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::notice::Notices;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange};
-use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
-use swarm_types::spec::{Annotations, EXTERNAL_LABEL};
 use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
 
-use super::DeployError;
+use super::{DeployError, networks};
 use crate::deployment::secret_versions::{Version, older, rotation};
 
 /// Changes of the objects that services refer to.
@@ -140,7 +139,11 @@ impl ObjectChanges {
                     return Err(DeployError::NameTaken { kind, name });
                 }
                 (Some(found), false) => {
-                    self.warnings.extend(kept_settings(&found.spec, &network.spec));
+                    networks::check_settings(found, &network.spec)?;
+                    if let Some((change, object)) = networks::relabel(found, &network.spec) {
+                        self.changes.push(change);
+                        self.objects.push(object);
+                    }
                     found.id
                 }
                 (None, false) => {
@@ -265,25 +268,6 @@ fn reversals<'d>(
         }
     }
     by_name.into_values().filter(|reversal| reversal.before != reversal.after).collect()
-}
-
-/// The warning for an existing network whose settings differ from the file. A deploy doesn't change them.
-fn kept_settings(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<String> {
-    let unmarked = |spec: &NetworkSpec| {
-        let mut spec = spec.clone();
-        spec.annotations.labels.remove(EXTERNAL_LABEL);
-        spec.annotations.fields.outlives_stack = false;
-        spec
-    };
-    if unmarked(present) == unmarked(wanted) {
-        return None;
-    }
-    let name = &wanted.annotations.name;
-    let also = if present.annotations.fields.outlives_stack { " and the network" } else { "" };
-    Some(format!(
-        "network {name} keeps its settings, which differ from the file: \
-         remove the stack{also} to change them"
-    ))
 }
 
 /// Whether moving the name from the `present` version to `next` undoes a rotation by hand: an earlier

@@ -38,6 +38,15 @@ pub enum DeployConflict {
         /// A volume that the user may have meant.
         similar: Option<String>,
     },
+    /// The files give a deployed network other settings.
+    #[error(
+        "it is deployed with other settings, which cannot change yet ({settings}): give it another \
+         `name` in the files, so that the services move to a new network, or undo the edit"
+    )]
+    NetworkSettings {
+        /// Those settings, as a list for the user.
+        settings: String,
+    },
     /// A secret or config changes, and the deploy leaves out some of its users.
     #[error(
         "it has new data, and is also used by {users}: also name those services in `swarm up`, \

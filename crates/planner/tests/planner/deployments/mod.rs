@@ -20,6 +20,7 @@ mod instances;
 mod kinds;
 mod migrations;
 mod moved_tags;
+mod networks;
 mod order;
 mod plans;
 mod protection;
