@@ -37,6 +37,7 @@ pub use denied::Denied;
 use denied::Grant;
 pub use exposure::exposure_refusal;
 use ownership::Ownership;
+pub use visible::{HIDDEN, is_variable_name, object_for_viewer, service_for_viewer};
 
 /// Something that a caller wants to do, with its object.
 #[derive(Clone, Copy, Debug)]

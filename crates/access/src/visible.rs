@@ -2,6 +2,8 @@
 //!
 //! A message is not edited: the listed fields are copied to a new one. So a field that nobody has
 //! thought about stays behind. Which objects a caller gets at all is decided in `answers`.
+//!
+//! Plans and the history hide the same values from every user, because they end up in the logs of CI systems.
 
 mod image;
 mod list;
@@ -14,15 +16,17 @@ use prost_reflect::{
     DescriptorError, DescriptorPool, DynamicMessage, MapKey, MessageDescriptor, ReflectMessage,
     Value,
 };
+use swarm_proto::records::{decode_object, encode_object};
 use swarm_proto::v1;
-use swarm_types::Principal;
 use swarm_types::fault::Fault;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Cluster, Object, Principal};
 
 use crate::{Caller, Denied};
 use list::Rule;
 
 /// Stands for a value that the caller may not see.
-const HIDDEN: &str = "<hidden>";
+pub const HIDDEN: &str = "<hidden>";
 const PACKAGE: &str = "swarm.v1.";
 
 static SCHEMA: LazyLock<Result<DescriptorPool, DescriptorError>> =
@@ -35,10 +39,34 @@ pub(crate) fn answer(caller: &Caller, call: &str, encoded: &[u8]) -> Result<Vec<
 
 /// Replaces a message with its visible part.
 pub(crate) fn reduce<T: Name + Default>(caller: &Caller, message: &mut T) -> Result<(), Denied> {
-    let schema = schema()?.get_message_by_name(&T::full_name()).ok_or_else(unknown)?;
-    let visible = Reader::of(caller).encoded(schema, &message.encode_to_vec())?;
-    *message = T::decode(visible.as_slice()).map_err(Denied::unreadable)?;
+    *message = Reader::of(caller).typed(message)?;
     Ok(())
+}
+
+/// A service's spec as a viewer sees it; `None` if no part can be shown.
+#[must_use]
+pub fn service_for_viewer(spec: &ServiceSpec) -> Option<ServiceSpec> {
+    Reader::VIEWER.typed(&v1::ServiceSpec::from(spec)).ok()?.try_into().ok()
+}
+
+/// An object of the changelog with only those values in its spec that a viewer sees; `None` if no part can
+/// be shown.
+#[must_use]
+pub fn object_for_viewer(object: &Object) -> Option<Object> {
+    match object {
+        // Viewers get no record of the cluster, but they get its spec.
+        Object::Cluster(cluster) => {
+            let spec = Reader::VIEWER.typed(&v1::ClusterSpec::from(&cluster.spec)).ok()?;
+            let spec = spec.try_into().ok()?;
+            Some(Object::Cluster(Cluster { spec, ..Cluster::clone(cluster) }.into()))
+        }
+        // The list has no entry for users, whose settings are only names and rights.
+        Object::User(_) => Some(object.clone()),
+        _ => {
+            let record = message_named("Record").ok()?;
+            decode_object(&Reader::VIEWER.encoded(record, &encode_object(object)).ok()?).ok()
+        }
+    }
 }
 
 fn schema() -> Result<&'static DescriptorPool, Denied> {
@@ -75,9 +103,17 @@ struct Reader {
 }
 
 impl Reader {
+    const VIEWER: Self = Self { sees_labels: false };
+
     /// Labels are the configuration of tools such as Traefik, which get their role from `swarm.api`.
     fn of(caller: &Caller) -> Self {
         Self { sees_labels: matches!(caller.principal, Principal::Container(_)) }
+    }
+
+    fn typed<T: Name + Default>(self, message: &T) -> Result<T, Denied> {
+        let schema = schema()?.get_message_by_name(&T::full_name()).ok_or_else(unknown)?;
+        let visible = self.encoded(schema, &message.encode_to_vec())?;
+        T::decode(visible.as_slice()).map_err(Denied::unreadable)
     }
 
     fn encoded(self, schema: MessageDescriptor, encoded: &[u8]) -> Result<Vec<u8>, Denied> {
@@ -175,12 +211,16 @@ fn words(rule: Rule, words: &[&str]) -> Option<Vec<String>> {
     })
 }
 
-/// A slip such as `TOKEN: abc==` puts the value into the name, so only a usual name is shown.
+/// A slip such as `TOKEN: abc==` puts a variable's value into its name, so only a usual name is shown.
+#[must_use]
+pub fn is_variable_name(text: &str) -> bool {
+    text.chars().all(|it| it.is_alphanumeric() || "_.-".contains(it))
+}
+
 fn variable(pair: &str) -> String {
-    let is_name = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "_.-".contains(it));
     match pair.split_once('=') {
-        Some((name, value)) if is_name(name) => format!("{name}={}", mask(value)),
-        None if is_name(pair) => pair.to_owned(),
+        Some((name, value)) if is_variable_name(name) => format!("{name}={}", mask(value)),
+        None if is_variable_name(pair) => pair.to_owned(),
         _ => HIDDEN.to_owned(),
     }
 }

@@ -11,6 +11,7 @@ mod settings;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use swarm_access::{object_for_viewer, service_for_viewer};
 use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::text::ellipsis;
@@ -31,7 +32,7 @@ pub struct Difference {
     pub name: String,
     /// What happened to it.
     pub edit: Edit,
-    /// Its values often hold passwords.
+    /// A viewer doesn't see its old or its new value, which may hold a password.
     pub is_secret: bool,
     /// Its name in a summary, if it only follows from another setting or its values are short.
     topic: Option<Topic>,
@@ -86,8 +87,10 @@ impl fmt::Display for Difference {
         let name = &self.name;
         let hides_values = self.is_secret && !f.alternate();
         match &self.edit {
-            Edit::Changed(None, _) if hides_values => write!(f, "{name}: added"),
-            Edit::Changed(_, None) if hides_values => write!(f, "{name}: removed"),
+            Edit::Changed(None, _) | Edit::Added(_) if hides_values => write!(f, "{name}: added"),
+            Edit::Changed(_, None) | Edit::Removed(_) if hides_values => {
+                write!(f, "{name}: removed")
+            }
             _ if hides_values => write!(f, "{name}: changed"),
             Edit::Changed(old, new) => write!(f, "{name}: {} -> {}", or_none(old), or_none(new)),
             Edit::Added(entry) => write!(f, "{name}: + {entry}"),
@@ -105,13 +108,38 @@ fn or_none(value: &Option<String>) -> &str {
 /// The settings that differ between two versions of an object, sorted by name.
 #[must_use]
 pub fn differences(old: &Object, new: &Object) -> Vec<Difference> {
-    compare(&settings_of(old), &settings_of(new))
+    compare_specs(old, new, settings_of, object_for_viewer)
 }
 
 /// As [`differences`], for two specs of a service.
 #[must_use]
 pub fn service_differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
-    compare(&service::settings(old), &service::settings(new))
+    compare_specs(old, new, service::settings, service_for_viewer)
+}
+
+/// Compares two specs, and marks the differences in values that `for_viewer` hides.
+fn compare_specs<T>(
+    old: &T,
+    new: &T,
+    settings: fn(&T) -> Settings,
+    for_viewer: fn(&T) -> Option<T>,
+) -> Vec<Difference> {
+    let before = settings(old);
+    let after = settings(new);
+    let mut found = compare(&before, &after);
+    // Most services of a plan are unchanged, and need no second pass.
+    if found.is_empty() {
+        return found;
+    }
+    for (spec, all) in [(old, before), (new, after)] {
+        let visible = for_viewer(spec).as_ref().map(settings).unwrap_or_default();
+        // The other edits print no value.
+        let has_values = |it: &&mut Difference| !matches!(it.edit, Edit::Replaced | Edit::Forced);
+        for difference in found.iter_mut().filter(has_values) {
+            difference.is_secret |= all.is_hidden_in(&visible, &difference.name);
+        }
+    }
+    found
 }
 
 /// Only the labels of a network or a volume can change. A secret with other data is another object.
@@ -155,7 +183,7 @@ fn compare(old: &Settings, new: &Settings) -> Vec<Difference> {
     for name in names {
         let before = old.get(name);
         let after = new.get(name);
-        let Some(Setting { is_secret, topic, part_of, .. }) = after.or(before) else { continue };
+        let Some(Setting { topic, part_of, .. }) = after.or(before) else { continue };
         // The labels of a new mount are not changes of their own.
         if part_of.as_ref().is_some_and(|it| old.get(it).is_none() || new.get(it).is_none()) {
             continue;
@@ -164,7 +192,7 @@ fn compare(old: &Settings, new: &Settings) -> Vec<Difference> {
         found.extend(edits.into_iter().map(|edit| Difference {
             name: name.clone(),
             edit,
-            is_secret: *is_secret,
+            is_secret: false,
             topic: *topic,
         }));
     }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use swarm_client::Managers;
 use swarm_template::VisibleJson;
-use swarm_types::{Object, readiness};
+use swarm_types::Object;
 
 use super::json;
 
@@ -36,58 +36,8 @@ pub fn spec(object: &Object) -> Value {
     spec
 }
 
-/// Removes the values that often hold passwords from a result of [`spec`]. A variable keeps its `NAME=`.
-pub fn remove_secret_values(spec: &mut Value) {
-    for variable in items(spec.pointer_mut("/TaskTemplate/ContainerSpec/Env")) {
-        if let Value::String(pair) = variable
-            && let Some(sign) = pair.find('=')
-        {
-            pair.truncate(sign + 1);
-        }
-    }
-    for mount in items(spec.pointer_mut("/TaskTemplate/ContainerSpec/Mounts")) {
-        clear_options(mount.pointer_mut("/VolumeOptions/DriverConfig/Options"));
-    }
-    clear_options(spec.pointer_mut("/TaskTemplate/LogDriver/Options"));
-    clear_options(spec.pointer_mut("/TaskDefaults/LogDriver/Options"));
-    if let Some(command) = spec.pointer_mut(&format!("/Labels/{}", readiness::COMMAND_LABEL)) {
-        *command = "".into();
-    }
-}
-
-fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
-    list.and_then(Value::as_array_mut).into_iter().flatten()
-}
-
-fn clear_options(options: Option<&mut Value>) {
-    for (_, value) in options.and_then(Value::as_object_mut).into_iter().flatten() {
-        *value = "".into();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn secret_values_are_removed_and_their_names_stay() {
-        let spec = |secret: &str| {
-            let options = json!({"Options": {"o": secret}});
-            let mounts = json!([{"VolumeOptions": {"DriverConfig": options}}]);
-            json!({
-                "Labels": {readiness::COMMAND_LABEL: secret, "a": "b"},
-                "TaskTemplate": {
-                    "ContainerSpec": {"Env": [format!("KEY={secret}")], "Mounts": mounts},
-                    "LogDriver": options,
-                },
-            })
-        };
-        let mut shown = spec("hunter=2");
-
-        remove_secret_values(&mut shown);
-
-        assert_eq!(shown, spec(""));
-    }
+/// As [`spec`], without the values that a viewer doesn't see.
+#[must_use]
+pub fn visible_spec(object: &Object) -> Value {
+    swarm_access::object_for_viewer(object).as_ref().map_or(Value::Null, spec)
 }

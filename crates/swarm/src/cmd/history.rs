@@ -1,6 +1,6 @@
 //! `swarm history [--since TIME] [--stale] [--show-values] [--stack STACK | SERVICE|NODE]`
 //!
-//! Lists who changed what, the newest first, with the old and new values. Values of environment variables are
+//! Lists who changed what, the newest first, with the old and new values. Values that a viewer doesn't see are
 //! shown only with `--show-values`.
 
 use serde_json::{Value, json as value};
@@ -13,7 +13,7 @@ use crate::flags::show_values::ShowValues;
 use crate::output::{Printer, Row};
 use crate::view::differences::differences;
 use crate::view::moment::{self, Moment};
-use crate::view::spec::{remove_secret_values, spec};
+use crate::view::spec::{spec, visible_spec};
 use crate::view::{ReadArgs, ago, json, user};
 
 #[derive(clap::Args, Debug)]
@@ -123,18 +123,16 @@ fn edits(change: &StackChange, object: &SpecChange, values: ShowValues) -> Vec<S
     differences(old, new).iter().map(|it| values.line(it)).collect()
 }
 
-fn spec_of(object: &Object) -> Value {
-    if let Object::User(it) = object { user::settings(it) } else { spec(object) }
+fn spec_of(object: &Object, values: ShowValues) -> Value {
+    match object {
+        Object::User(it) => user::settings(it),
+        _ if values.show_values => spec(object),
+        _ => visible_spec(object),
+    }
 }
 
 fn row(change: &StackChange, values: ShowValues) -> Row {
-    let object = |object: &Option<Object>| {
-        let mut spec = object.as_ref().map_or(Value::Null, spec_of);
-        if !values.show_values {
-            remove_secret_values(&mut spec);
-        }
-        spec
-    };
+    let object = |it: &Option<Object>| it.as_ref().map_or(Value::Null, |it| spec_of(it, values));
     let specs = change.visible().map(|it| {
         let (kind, name) = it.title();
         let what = change.verb(it);

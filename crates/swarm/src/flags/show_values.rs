@@ -4,7 +4,7 @@ use crate::view::differences::Difference;
 
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub(crate) struct ShowValues {
-    /// Show the values of changed environment variables, not only their names
+    /// Also show values that may hold passwords, such as variables, commands and labels
     #[arg(long)]
     pub(crate) show_values: bool,
 }

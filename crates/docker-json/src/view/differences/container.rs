@@ -1,5 +1,6 @@
 //! The settings of a service's container.
 
+use swarm_access::is_variable_name;
 use swarm_types::cdi::DeviceRequest;
 use swarm_types::provenance::BUILD_LABEL;
 use swarm_types::spec::container::{
@@ -36,7 +37,11 @@ pub(super) fn add(all: &mut Settings, spec: &ContainerSpec) {
     all.text("domainname", domain_name);
     for variable in env {
         let (name, value) = variable.split_once('=').unwrap_or((variable, "(unset)"));
-        all.secret(&format!("environment {name}"), value);
+        if is_variable_name(name) {
+            all.value(&format!("environment {name}"), value);
+        } else {
+            all.set("environment", [variable]);
+        }
     }
     all.text("working_dir", dir);
     all.text("user", user);

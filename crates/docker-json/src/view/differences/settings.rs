@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
+use swarm_access::HIDDEN;
 use swarm_types::provenance::COMMIT_LABEL;
-use swarm_types::readiness;
 use swarm_types::spec::stack::IMAGE_LABEL;
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::{binary_size, format_duration, parse_bytes};
@@ -26,7 +26,6 @@ pub(super) enum Value {
 #[derive(Debug)]
 pub(super) struct Setting {
     pub(super) value: Value,
-    pub(super) is_secret: bool,
     pub(super) topic: Option<Topic>,
     /// Name of the setting whose addition or removal includes this one.
     pub(super) part_of: Option<String>,
@@ -44,8 +43,16 @@ impl Settings {
         self.0.get(name)
     }
 
+    /// Whether `visible`, which has the settings that a viewer sees of the same spec, lacks this one's value.
+    pub(super) fn is_hidden_in(&self, visible: &Self, name: &str) -> bool {
+        let Some(setting) = self.get(name) else { return false };
+        // The managers have already masked a viewer's own specs.
+        let is_masked = matches!(&setting.value, Value::Text(text) if text.contains(HIDDEN));
+        is_masked || visible.get(name).is_none_or(|it| it.value != setting.value)
+    }
+
     fn insert(&mut self, name: &str, value: Value) {
-        let setting = Setting { value, is_secret: false, topic: None, part_of: None };
+        let setting = Setting { value, topic: None, part_of: None };
         self.0.insert(name.to_owned(), setting);
     }
 
@@ -67,13 +74,6 @@ impl Settings {
     /// A value that counts even if it is empty or zero.
     pub(super) fn value(&mut self, name: &str, value: impl Display) {
         self.insert(name, Value::Text(value.to_string()));
-    }
-
-    /// A value that often holds a password.
-    pub(super) fn secret(&mut self, name: &str, value: &str) {
-        let value = Value::Text(value.to_owned());
-        let setting = Setting { value, is_secret: true, topic: None, part_of: None };
-        self.0.insert(name.to_owned(), setting);
     }
 
     pub(super) fn opaque(&mut self, name: &str, bytes: impl AsRef<[u8]>) {
@@ -139,13 +139,10 @@ impl Settings {
         }
     }
 
-    /// The options of drivers have the passwords of file servers and log services.
     pub(super) fn driver(&mut self, noun: &str, driver: Option<&Driver>) {
         let Some(Driver { name, options }) = driver else { return };
         self.text(noun, name);
-        for (key, value) in options {
-            self.secret(&format!("{noun} option {key}"), value);
-        }
+        self.map(&format!("{noun} option"), options);
     }
 
     pub(super) fn annotations(&mut self, annotations: &Annotations) {
@@ -158,7 +155,6 @@ impl Settings {
                 // It repeats the image.
                 IMAGE_LABEL => {}
                 COMMIT_LABEL => self.value("commit", value),
-                readiness::COMMAND_LABEL => self.secret(&name, value),
                 _ => self.value(&name, value),
             }
         }

@@ -3,12 +3,12 @@
 use swarm_types::IdSource;
 use swarm_types::spec::Driver;
 use swarm_types::spec::cluster::{ClusterSpec, ExternalCa};
-use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::container::{ContainerSpec, CredentialSpec, HealthConfig};
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::secret::{ConfigReference, FileTarget};
 use swarm_types::spec::service::{Dependency, DependencyCondition, PortConfig};
 use swarm_types::spec::stack::IMAGE_LABEL;
-use swarm_types::spec::task::TaskRuntime;
+use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 
 use super::*;
 
@@ -44,6 +44,12 @@ fn gitea() -> ServiceSpec {
         configs: vec![ConfigReference { id, name: "ini".into(), target: Some(file) }],
         ..ContainerSpec::default()
     }));
+    spec.task.networks.push(NetworkAttachmentConfig {
+        target: NetworkTarget::Network(IdSource::seeded(1).draw()),
+        aliases: Vec::new(),
+        addresses: Vec::new(),
+        driver_options: Default::default(),
+    });
     spec
 }
 
@@ -60,7 +66,7 @@ fn differences_have_the_users_terms() {
         (|it| label(it, IMAGE_LABEL, "gitea:2"), &[]),
         (|it| it.update = Some(Default::default()), &[]),
         (|it| container(it).image = "gitea:2".into(), &["image: gitea:1 -> gitea:2"]),
-        (|it| label(it, "team", "a"), &["label team: none -> a"]),
+        (|it| label(it, "swarm.https", "a.example"), &["label swarm.https: none -> a.example"]),
         (
             |it| _ = volume(it).labels.insert("swarm.volume.max-pause".into(), "1m".into()),
             &["label swarm.volume.max-pause of volume /data: none -> 1m"],
@@ -108,7 +114,40 @@ fn secret_values_appear_only_on_request() {
     fn driver() -> Option<Driver> {
         Some(Driver { name: String::new(), options: [("o".into(), "hunter2".into())].into() })
     }
-    let cases: [(Change, &str); 5] = [
+    let cases: [(Change, &str); 15] = [
+        (|it| container(it).args = vec!["--pass=hunter2".into()], "command: added"),
+        (|it| container(it).command = vec!["hunter2".into()], "entrypoint: added"),
+        (
+            |it| {
+                let test = vec!["CMD-SHELL".into(), "ping -a hunter2".into()];
+                container(it).healthcheck = Some(HealthConfig { test, ..Default::default() });
+            },
+            "healthcheck.test: added",
+        ),
+        (|it| label(it, "auth", "hunter2"), "label auth: added"),
+        (|it| label(it, "swarm.https.headers", "A: hunter2"), "label swarm.https.headers: added"),
+        (
+            |it| _ = container(it).labels.insert("auth".into(), "hunter2".into()),
+            "container label auth: added",
+        ),
+        (
+            |it| _ = volume(it).labels.insert("swarm.backup.before".into(), "hunter2".into()),
+            "label swarm.backup.before of volume /data: added",
+        ),
+        (
+            |it| {
+                let file = CredentialSpec::File("hunter2".into());
+                container(it).privileges.credential_spec = Some(file);
+            },
+            "credential_spec: added",
+        ),
+        (|it| container(it).env.push("TOKEN: hunter2==".into()), "environment: added"),
+        (
+            |it| {
+                it.task.networks[0].driver_options.insert("token".into(), "hunter2".into());
+            },
+            "network options: added",
+        ),
         (|it| container(it).env = vec!["KEY=hunter2".into()], "environment KEY: changed"),
         (|it| container(it).env.push("NEW=hunter2".into()), "environment NEW: added"),
         (|it| volume(it).driver = driver(), "driver option o of volume /data: added"),
@@ -123,9 +162,14 @@ fn secret_values_appear_only_on_request() {
 
         assert_eq!(found.to_string(), expected);
         assert!(!found.summary(false).contains("hunter2"));
-        assert!(
-            format!("{found:#}").contains("hunter2") && found.summary(true).contains("hunter2")
-        );
+        assert!(format!("{found:#}").contains("hunter2"));
+        let is_list_entry = matches!(found.edit, Edit::Added(_));
+        assert!(is_list_entry || found.summary(true).contains("hunter2"));
+
+        let mut with_secret = gitea();
+        change(&mut with_secret);
+        let [back] = &service_differences(&with_secret, &gitea())[..] else { panic!("{expected}") };
+        assert_eq!(back.to_string(), expected.replace("added", "removed"));
     }
 }
 

@@ -209,7 +209,7 @@ mod tests {
 
         let expected = [
             "service web: updated",
-            "  label a: none -> b",
+            "  label a: added",
             "  replicas: 1 -> 3",
             "  tasks replaced: web.1, web.2",
             "  tasks updated in place: web.3",
