@@ -220,12 +220,17 @@ impl Error {
 /// Shortens the OCI runtime's message about a command that it cannot execute to the command and the
 /// cause. The cause keeps its words, because Docker's clients choose exit code 126 or 127 by them.
 pub(crate) fn plain_cause(message: &str) -> String {
-    match message.split_once("exec: \"") {
-        Some((_, cause)) => {
-            format!("cannot execute \"{}", cause.trim_end_matches(": unknown").trim_end())
-        }
-        None => message.to_owned(),
+    let Some((_, cause)) = message.split_once("exec: \"") else { return message.to_owned() };
+    let cause = cause.trim_end_matches(": unknown").trim_end();
+    // In `["redis-server --requirepass x"]`, the name of the program includes its arguments. They may hold a
+    // password, and the runtime may repeat them before its last words.
+    if let Some((command, _)) = cause.split_once("\": ")
+        && let Some((program, _)) = command.split_once(' ')
+        && let Some((_, why)) = cause.rsplit_once(": ")
+    {
+        return format!("cannot execute \"{program} ...\": {why}");
     }
+    format!("cannot execute \"{cause}")
 }
 
 /// Treats the errors "not found" and "already exists" as success.
@@ -248,6 +253,24 @@ impl<T> Tolerate<T> for Result<T, Error> {
         match self {
             Err(refusal) if refusal.is(tonic::Code::AlreadyExists) => Ok(None),
             other => other.map(Some),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cause_names_the_program_without_its_arguments() {
+        for (cause, expected) in [
+            (r#""/a": stat /a: no such file"#, r#""/a": stat /a: no such file"#),
+            (r#""/a -p secret": stat /a -p secret: no such file"#, r#""/a ...": no such file"#),
+            (r#""a -p secret": not found in $PATH"#, r#""a ...": not found in $PATH"#),
+        ] {
+            let message = format!("runc create failed: exec: {cause}: unknown");
+
+            assert_eq!(plain_cause(&message), format!("cannot execute {expected}"));
         }
     }
 }

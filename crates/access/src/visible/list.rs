@@ -145,6 +145,18 @@ mod tests {
     }
 
     #[test]
+    fn error_about_a_hidden_label_does_not_quote_its_value() {
+        for label in LABELS.iter().filter(|it| rule("labels", it.key) != Rule::Shown) {
+            let labels = [("swarm.https", "a.example"), (label.key, "http://ann:hunter2@\0")];
+            let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+
+            let outcome = format!("{:?}", swarm_types::labels::check(label.kinds[0], &labels));
+
+            assert!(!outcome.contains("hunter2"), "{outcome}");
+        }
+    }
+
+    #[test]
     fn field_with_a_mistyped_rule_is_not_listed() {
         let entries = parse("# A: comment\nA: one -two\n    three=maskd\nB: four=masked\n");
 

@@ -277,6 +277,8 @@ fn unsupported_in_network(spec: &NetworkSpec) -> Option<String> {
     }
     let mut options = spec.driver.options.iter();
     if let Some((key, value)) = options.find(|(key, value)| !supports_option(spec, key, value)) {
+        // The options of other drivers may hold passwords.
+        let value = if key == MTU { value } else { swarm_access::HIDDEN };
         return Some(format!("Options {key}={value}"));
     }
     if spec.ingress && spec.subnets().iter().any(|config| config.subnet.is_ipv6()) {

@@ -1,7 +1,7 @@
 //! Fills in the placeholders of a new spec with sample values. So an invalid placeholder fails
 //! here, and not on the node of each task.
 
-use swarm_template::{Budget, Placeholders};
+use swarm_template::{Budget, Placeholders, Template};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
@@ -45,9 +45,12 @@ fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, TemplateFault> {
     let values = samples(spec);
     let expander = values.expander(budget);
     for (field, key, text) in texts(container) {
-        expander
-            .fill(text)
-            .map_err(|why| TemplateFault::Unfilled { field: format!("{field}{key}"), why })?;
+        let Err(mut why) = expander.fill(text) else { continue };
+        // A syntax error quotes the text, which may be a password that happens to contain `{{`.
+        if field != "Hostname" && Template::parse(text).is_err() {
+            "`{{` begins a placeholder, and this one is not valid".clone_into(&mut why);
+        }
+        return Err(TemplateFault::Unfilled { field: format!("{field}{key}"), why });
     }
     // Managers expand these names for each task, within a smaller budget.
     for mount in container.mounts.iter().filter(|it| it.kind == MountKind::Volume) {
@@ -146,6 +149,14 @@ mod tests {
             let text = refused.unwrap_or_else(|| panic!("{field} is taken"));
             let name = format!("TaskTemplate.ContainerSpec.{field}");
             assert!(text.contains(&name) && text.contains("field Nope"), "{text}");
+        }
+    }
+
+    #[test]
+    fn password_that_is_no_template_is_not_quoted() {
+        for (field, refused) in each("a{{$hunter2}}") {
+            let text = refused.unwrap_or_else(|| panic!("{field} is taken"));
+            assert!(text.contains(field) && !text.contains("hunter2"), "{text}");
         }
     }
 

@@ -40,6 +40,7 @@
 
 mod harness;
 mod images;
+mod inputs;
 mod nodes;
 mod output;
 mod rehearsals;

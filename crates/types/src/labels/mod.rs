@@ -298,6 +298,7 @@ impl Parser {
                 Err(Fault::Needs(other)) if labels.contains_key(other) => continue,
                 Err(Fault::Needs(other)) => format!(" has no effect without the label {other}"),
                 Err(Fault::Value) => format!(" must be {}, not {:?}", row.value, cut(value)),
+                Err(Fault::SecretValue) => format!(" must be {}", row.value),
                 Err(Fault::Explained(why)) => format!(": {why}"),
             };
             self.refuse(kind, "label-value", || format!("label {}{why}", row.key));

@@ -41,6 +41,8 @@ pub struct Label {
 pub(super) enum Fault {
     /// The value is not of the label's type.
     Value,
+    /// The same, for a value that may hold a password and must not be quoted.
+    SecretValue,
     /// The same, with the reason of its parser.
     Explained(String),
     /// The label refines this other one, which has set no field.
@@ -213,7 +215,7 @@ pub const LABELS: &[Label] = &[
         value: "the name of a secret",
         field: "route_options.basic_auth",
         effect: "Clients must log in as a user of this htpasswd file.",
-        set: |it, _, text| some(&mut route_options(it)?.basic_auth, name(text)),
+        set: |it, _, text| some_secret(&mut route_options(it)?.basic_auth, name(text)),
     },
     Label {
         key: route::FORWARD_AUTH_LABEL,
@@ -221,7 +223,9 @@ pub const LABELS: &[Label] = &[
         value: "SERVICE or SERVICE/PATH, without a scheme or port",
         field: "route_options.forward_auth",
         effect: "A request passes only if this service answers its headers with 2xx.",
-        set: |it, _, text| some(&mut route_options(it)?.forward_auth, ForwardAuth::parse(text)),
+        set: |it, _, text| {
+            some_secret(&mut route_options(it)?.forward_auth, ForwardAuth::parse(text))
+        },
     },
     Label {
         key: "swarm.https.forward-auth.headers",
@@ -428,7 +432,7 @@ pub const LABELS: &[Label] = &[
         value: "a command",
         field: "readiness.command",
         effect: "Only tasks in which this shell command succeeds get the traffic of the service.",
-        set: |it, _, text| some(&mut it.readiness, ReadinessCheck::new(text)),
+        set: |it, _, text| some_secret(&mut it.readiness, ReadinessCheck::new(text)),
     },
     Label {
         key: readiness::INTERVAL_LABEL,
@@ -674,6 +678,10 @@ fn set<T>(field: &mut T, value: Option<T>) -> Result<(), Fault> {
 
 fn some<T>(field: &mut Option<T>, value: Option<T>) -> Result<(), Fault> {
     set(field, value.map(Some))
+}
+
+fn some_secret<T>(field: &mut Option<T>, value: Option<T>) -> Result<(), Fault> {
+    some(field, value).map_err(|_| Fault::SecretValue)
 }
 
 fn need<'f, T>(field: &'f mut Option<T>, label: &'static str) -> Result<&'f mut T, Fault> {

@@ -162,19 +162,19 @@ fn address(option: &str, text: &str, port: u16) -> Result<LogAddress, String> {
             return Ok(LogAddress::Unix(rest.to_owned()));
         }
         "tcp+tls" => {
-            return Err(format!("{option}={text}: TLS is not supported: use a relay on the node"));
+            return Err(format!("{option}: TLS is not supported: use a relay on the node"));
         }
         _ => {}
     }
-    Err(format!("{option}={text}: expected udp://HOST:PORT, tcp://HOST:PORT or unix:///PATH"))
+    Err(format!("{option}: expected udp://HOST:PORT, tcp://HOST:PORT or unix:///PATH"))
 }
 
 fn facility(text: &str) -> Result<u8, String> {
     let named = FACILITIES.iter().position(|name| !name.is_empty() && *name == text);
     let number = named.or_else(|| text.parse().ok()).and_then(|number| u8::try_from(number).ok());
-    number.filter(|number| usize::from(*number) < FACILITIES.len()).ok_or_else(|| {
-        format!("syslog-facility={text}: expected a name such as local0, or 0 to 23")
-    })
+    number
+        .filter(|number| usize::from(*number) < FACILITIES.len())
+        .ok_or_else(|| "syslog-facility: expected a name such as local0, or 0 to 23".to_owned())
 }
 
 fn option<T: Copy>(driver: &Driver, key: &str, values: &[(&str, T)]) -> Result<T, String> {
@@ -183,7 +183,7 @@ fn option<T: Copy>(driver: &Driver, key: &str, values: &[(&str, T)]) -> Result<T
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> =
             values.iter().map(|(name, _)| *name).filter(|name| !name.is_empty()).collect();
-        format!("{key}={text}: expected {}", names.join(", "))
+        format!("{key}: expected {}", names.join(", "))
     })
 }
 
@@ -239,6 +239,7 @@ mod tests {
         ] {
             let why = of(&driver(name, &[(key, value)])).unwrap_err();
             assert!(why.starts_with(key), "{why}");
+            assert!(key == TAG || !why.contains(&format!("={value}")), "{why}");
         }
         assert!(of(&driver("gelf", &[])).unwrap_err().starts_with("gelf-address"));
     }

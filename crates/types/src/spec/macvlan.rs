@@ -47,7 +47,9 @@ pub fn check(spec: &NetworkSpec) -> Result<(), String> {
     let is_served =
         |key: &str, value: &str| key == PARENT || (key == MODE && MODES.contains(&value));
     if let Some((key, value)) = options.iter().find(|(key, value)| !is_served(key, value)) {
-        return Err(format!("not supported yet: the option {key}={value} of a macvlan network"));
+        // The options of other drivers may hold passwords.
+        let option = if key == MODE { format!("{key}={value}") } else { key.clone() };
+        return Err(format!("not supported yet: the option {option} of a macvlan network"));
     }
     match [("EnableIPv6", spec.ipv6), ("Ingress", spec.ingress)].into_iter().find(|it| it.1) {
         Some((field, _)) => Err(format!("not supported yet: {field} on a macvlan network")),

@@ -179,7 +179,7 @@ fn unsupported_field_of_a_network_is_named() {
     let cases: [Case<NetworkSpec>; 12] = [
         (|it| it.driver.name = "weave".to_owned(), "Driver weave"),
         (|it| it.driver.name = "macvlan".to_owned(), "set the option parent"),
-        (|it| option(it, "encrypt", "true"), "Options encrypt=true"),
+        (|it| option(it, "encrypt", "true"), "Options encrypt=<hidden>"),
         (|it| option(it, MTU, "575"), "mtu=575"),
         (|it| option(it, MTU, "576"), "admitted"),
         (|it| it.config_from = Some("other".to_owned()), "ConfigFrom"),

@@ -56,9 +56,13 @@ pub(crate) struct Scenario {
 impl Scenario {
     /// Replaces the compose file.
     pub(crate) fn edit(&mut self, compose: &str) {
-        let compose = compose.trim_start();
-        fs::write(self.project.join("compose.yaml"), compose).unwrap();
-        self.transcript.push(format!("$ cat compose.yaml\n{compose}"));
+        self.write("compose.yaml", compose.trim_start());
+    }
+
+    /// Replaces a file of the project.
+    pub(crate) fn write(&mut self, name: &str, text: &str) {
+        fs::write(self.project.join(name), text).unwrap();
+        self.transcript.push(format!("$ cat {name}\n{text}"));
     }
 
     /// Pushes an image to the registry.

@@ -37,7 +37,7 @@ pub fn env_file(
             return Err(format!("line {at}: a variable needs a name").into());
         }
         if name.contains(char::is_whitespace) {
-            return Err(format!("line {at}: the name {name:?} contains whitespace").into());
+            return Err(format!("line {at}: the name of a variable contains whitespace").into());
         }
         if value.is_some() {
             variables.push(line.to_owned());

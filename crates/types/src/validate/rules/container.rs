@@ -52,8 +52,9 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         field: "TaskTemplate.ContainerSpec.Command",
         says: "command, arguments, directory and user must not hold a NUL character",
         found: |it| {
-            let texts = it.command.iter().chain(&it.args).chain([&it.dir, &it.user]);
-            first_bad(texts, |text| !text.contains('\0'))
+            let mut texts = it.command.iter().chain(&it.args).chain([&it.dir, &it.user]);
+            // Commands are never quoted: they often hold passwords.
+            texts.any(|text| text.contains('\0')).then(|| "one".to_owned())
         },
         breaks: |it| it.args = vec!["\0".to_owned()],
     },
@@ -92,13 +93,12 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         says: "a health check must be empty, NONE, or CMD or CMD-SHELL with a command",
         found: |it| {
             let test = &it.healthcheck.as_ref()?.test;
-            let good = match test.first().map(String::as_str) {
-                None => true,
-                Some("NONE") => test.len() == 1,
-                Some("CMD" | "CMD-SHELL") => test.len() >= 2,
-                Some(_) => false,
+            let fault = match test.first()?.as_str() {
+                "NONE" => (test.len() > 1).then_some("NONE with a command"),
+                "CMD" | "CMD-SHELL" => (test.len() < 2).then_some("no command"),
+                _ => Some("a list that begins with another word"),
             };
-            (!good).then(|| quote_value(&test.join(" ")))
+            fault.map(str::to_owned)
         },
         breaks: |it| {
             let test = vec!["curl".to_owned()];
