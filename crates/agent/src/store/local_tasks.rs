@@ -206,6 +206,10 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
     match change {
         Change::Target(id, StoredTarget::Pursue(target)) => {
             let mut task = without_credentials(target);
+            if task.ran_at != ClusterTime::default() {
+                // Local clients read it as a wall time, like the start that this node observes.
+                task.ran_at = ClusterTime::from_wall(task.meta.wall_time(task.ran_at));
+            }
             let known = tasks.get(id).filter(|known| !known.is_leaving);
             if let Some(LocalTask { task: known, .. }) = known
                 && known.status.progress() > task.status.progress()

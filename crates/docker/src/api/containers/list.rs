@@ -7,7 +7,7 @@ use serde_json::Value;
 use swarm_client::{LocalTask, with_data_hostname};
 use swarm_types::spec::service::Protocol;
 use swarm_types::text::grammar::port_key;
-use swarm_types::{ClusterTime, Principal, Task, TaskId};
+use swarm_types::{Principal, Task, TaskId, Timestamp};
 
 use super::super::{Api, Shared, images};
 use crate::http::ApiError;
@@ -69,8 +69,8 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
     let since = created(&tasks, &filters, "since")?;
     let before = created(&tasks, &filters, "before")?;
     let is_between = |task: &Task| {
-        since.is_none_or(|since| task.meta.created_at > since)
-            && before.is_none_or(|before| task.meta.created_at < before)
+        since.is_none_or(|since| task.meta.wall_created_at() > since)
+            && before.is_none_or(|before| task.meta.wall_created_at() < before)
     };
     let holders = name_holders(&tasks);
     let shown = |task: &Task| holders.get(&task.id).cloned().unwrap_or_else(|| task.docker_name());
@@ -87,7 +87,7 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
             && has_name(shown(&local.task))
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
     });
-    tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));
+    tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.wall_created_at()));
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     let instances = super::instances(&api.client, &tasks).await;
     let around = super::surroundings(api, &instances, !instances.is_empty()).await;
@@ -137,9 +137,9 @@ fn created(
     tasks: &[LocalTask],
     filters: &Filters,
     key: &str,
-) -> Result<Option<ClusterTime>, ApiError> {
+) -> Result<Option<Timestamp>, ApiError> {
     let Some(wanted) = filters.values(key).last() else { return Ok(None) };
-    Ok(Some(super::pick(tasks, wanted)?.task.meta.created_at))
+    Ok(Some(super::pick(tasks, wanted)?.task.meta.wall_created_at()))
 }
 
 /// Whether a port lies in a range such as `80`, `80/tcp` or `8000-8100/udp`.
