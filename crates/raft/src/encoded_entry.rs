@@ -55,8 +55,6 @@ impl fmt::Display for EncodedEntry {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use swarm_types::{ClusterTime, LEVEL, Timestamp};
 
     use super::*;
@@ -67,7 +65,8 @@ mod tests {
         let group = create("web", b"data");
         let at = ClusterTime::from_wall(Timestamp::now());
         let groups = vec![group.clone()];
-        let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead: Duration::ZERO };
+        let entry =
+            Entry { level: LEVEL, at, groups, check: None, clock_ahead: Default::default() };
         let encoded = EncodedEntry::new(entry);
 
         drop(encoded.clone().take().unwrap());

@@ -292,7 +292,7 @@ mod tests {
     }
 
     fn update(world: &World, spec: &NodeSpec) -> v1::UpdateNodeRequest {
-        let node = world.core.raft.snapshot().node(&world.node).unwrap().meta;
+        let node = world.core.raft.snapshot().node(&world.node).unwrap().meta.clone();
         v1::UpdateNodeRequest {
             request_id: Vec::new(),
             id: field::put_id(world.node),

@@ -328,7 +328,7 @@ fn nodes_and_the_cluster_have_problems() {
     fn fill(it: &mut NodeDescription) {
         it.host.nearly_full_disks = vec![DiskUse { dir: "/var".to_owned(), percent_used: 93 }];
     }
-    let cases: [(Event, (ProblemKind, Severity, &str)); 13] = [
+    let cases: [(Event, (ProblemKind, Severity, &str)); 12] = [
         (
             |world, node, _| world.down(node),
             (NodeDown, Warning, "node n1 is down (heartbeat failure)"),

@@ -252,7 +252,7 @@ fn reports_move_only_the_version_decisions_and_users_their_own() {
     let mut world = World::new();
     let (task, node, session) = world.assigned();
     let versions = |world: &World| {
-        let meta = world.view().task(&task).unwrap().meta;
+        let meta = world.view().task(&task).unwrap().meta.clone();
         (meta.version, meta.spec_version, meta.decided_version)
     };
     let (_, spec_before, decided) = versions(&world);
@@ -265,7 +265,7 @@ fn reports_move_only_the_version_decisions_and_users_their_own() {
     let id = world.service("web");
     let created = world.index;
     world.must(Change::UpdateService(id, Box::new(spec("web"))));
-    let meta = world.view().service(&id).unwrap().meta;
+    let meta = world.view().service(&id).unwrap().meta.clone();
     let all = (meta.version, meta.spec_version, meta.decided_version);
     assert_eq!(all, (world.index, world.index, created));
 }

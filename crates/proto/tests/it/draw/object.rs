@@ -32,7 +32,7 @@ use swarm_types::rehearsal::{JobRun, Outcome, Phase, Rehearsal, Success, Trigger
 use swarm_types::route::requests::{RequestWatch, Tally};
 use swarm_types::verdict::{PastFailure, TaskVerdict};
 use swarm_types::{
-    Config, Meta, Network, Object, Principal, Reason, Secret, ServiceKind, TaskState,
+    ClockReading, Config, Meta, Network, Object, Principal, Reason, Secret, ServiceKind, TaskState,
 };
 use swarm_types::{ContainerPrincipal, Rights, Role, Stacks};
 

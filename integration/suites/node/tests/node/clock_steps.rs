@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::process::Stdio;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use node_test::{Node, Ran, until};
 
@@ -18,9 +18,9 @@ fn node_with_clock() -> Node {
     node
 }
 
-fn shown(node: &Node, field: &str, service: &str) -> SystemTime {
+fn shown(node: &Node, field: &str, service: &str) -> jiff::Timestamp {
     let time = node.swarm(&["service", "inspect", "--format", field, service]);
-    time.ok().parse::<jiff::Timestamp>().unwrap().into()
+    time.ok().parse().unwrap()
 }
 
 #[test]
