@@ -40,11 +40,10 @@ pub use rights::authorize_write;
 pub use spec::{Submitted, admit_spec};
 
 use crate::admission::refusal::{InvalidRequest, RequestConflict, UnsupportedRequest};
-use crate::deployment::previous::RollbackRequest;
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
-    RollbackTarget, data_effects, draft_rollback, external_volumes, images,
+    RollbackRequest, RollbackTarget, data_effects, draft_rollback, external_volumes, images,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;

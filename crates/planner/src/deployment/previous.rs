@@ -1,7 +1,6 @@
 //! Chooses the revision to which `swarm stack rollback` returns by default.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::Deployment;
@@ -9,18 +8,9 @@ use swarm_types::object::deployment::{DeployedService, DeploymentState};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
+use super::is_undone;
 use super::refusal::NoTarget;
 use super::restore::may_have_damaged_data;
-use super::{DeploymentOrigin, is_undone};
-use crate::review::conflicts::ConflictPolicy;
-
-/// The terms of a rollback that a user asks for.
-pub(crate) struct RollbackRequest<'a> {
-    pub(crate) origin: DeploymentOrigin,
-    /// How long it may make no progress.
-    pub(crate) deadline: Duration,
-    pub(crate) policy: &'a ConflictPolicy,
-}
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
 /// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no

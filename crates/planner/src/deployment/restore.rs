@@ -25,10 +25,10 @@ use swarm_types::{
     Task, Timestamp, Volume,
 };
 
-use super::previous::{RollbackRequest, is_failed_release};
+use super::previous::is_failed_release;
 use super::refusal::NoTarget;
 use super::release::Release;
-use super::rollback::{Resolved, draft_resolved, earlier_spec};
+use super::rollback::{Resolved, RollbackRequest, draft_resolved, earlier_spec};
 use super::rollback_rules::keeps_image;
 use super::{DeployError, DeployPlan, DeploymentOrigin, service_of};
 use crate::facts::known_image::known_image;

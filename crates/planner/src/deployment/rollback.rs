@@ -7,6 +7,7 @@
 mod automatic;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
@@ -24,15 +25,15 @@ pub(super) use automatic::after_failure;
 
 use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
-use super::previous::RollbackRequest;
 use super::refusal::NoTarget;
 use super::release::{Header, Release};
 use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
 use super::rollback_rules::keep_addresses;
-use super::{DeployError, declarations, old_secrets, previous, service_of};
+use super::{DeployError, DeploymentOrigin, declarations, old_secrets, previous, service_of};
 use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::{is_same_release, newest, services_of};
+use crate::review::conflicts::ConflictPolicy;
 use crate::volumes::downgrade::Downgrade;
 use crate::volumes::images::{order_again, return_warning, unrecorded_return_warning};
 
@@ -55,6 +56,14 @@ pub struct EarlierSpec {
     pub spec: Option<ServiceSpec>,
     /// A user has set the present number of replicas by hand.
     pub keeps_scale: bool,
+}
+
+/// The terms of a rollback that a user asks for.
+pub(crate) struct RollbackRequest<'a> {
+    pub(crate) origin: DeploymentOrigin,
+    /// How long it may make no progress.
+    pub(crate) deadline: Duration,
+    pub(crate) policy: &'a ConflictPolicy,
 }
 
 /// Collects the changes of the rollback that a user orders. A failed rollback is not itself rolled back.

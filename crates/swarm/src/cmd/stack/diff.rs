@@ -10,6 +10,7 @@ use swarm_types::{Service, Task};
 
 use super::plan::Plan;
 use super::volumes;
+use crate::flags::downgrade;
 use crate::flags::show_values::ShowValues;
 use crate::output::{Exit, Printer};
 use crate::view::differences::service_differences;
@@ -37,6 +38,7 @@ pub(crate) async fn preview(
 ) -> anyhow::Result<bool> {
     let plan = Plan::of(stack, options, client).await?;
     print_preview(&stack.name, &plan, builds, values, client, out).await?;
+    downgrade::conclude(&plan.outcome.objects, Ok(()))?;
     Ok(plan.is_change())
 }
 
