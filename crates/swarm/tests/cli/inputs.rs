@@ -27,9 +27,9 @@ services:
         shop.run(&format!("swarm history --format {changes} --show-values shop_cache"));
 
         shop.edit(&format!("{compose}    healthcheck: {{test: [ping, '${{PW}}']}}\n"));
-        shop.run("PW=second swarm up");
+        shop.run("PW=second swarm up --file compose.yaml");
         shop.write(".env", "PW=sec${ond\n");
-        shop.run("swarm up");
+        shop.run("swarm up --env-file .env");
     });
 }
 

@@ -32,7 +32,7 @@ fn subnet<'s>(spec: &'s mut NetworkSpec, text: &str) -> &'s mut IpamConfig {
 }
 
 fn deployed(edit: Edit) -> Rig {
-    let mut rig = Rig::new(1);
+    let mut rig = Rig::of(crate::networks::cluster(1));
     assert_eq!(rig.deploy(&files("web:1", edit)), DeploymentState::Completed);
     rig
 }
