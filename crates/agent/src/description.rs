@@ -10,7 +10,7 @@ use std::thread;
 use swarm_crypto::tls::Credentials;
 use swarm_net::Net;
 use swarm_runtime::{JOURNAL, Runtime};
-use swarm_types::fault::HostFault;
+use swarm_types::fault::{HostFault, Output};
 use swarm_types::host::total_memory;
 use swarm_types::object::host_facts::{DiskUse, HostFacts, NEARLY_FULL_PERCENT};
 use swarm_types::object::node::{NodeDescription, Plugin, TlsInfo};
@@ -131,7 +131,14 @@ fn warnings(identity: &Identity) -> Vec<HostFault> {
     let mut warnings = identity.net.as_ref().map(Net::warnings).unwrap_or_default();
     warnings.extend(identity.runtime.iter().flat_map(Runtime::disk_warnings));
     warnings.extend(identity.image_warning.as_ref().and_then(|it| it.borrow().clone()));
+    warnings.extend(failed_parts());
     warnings
+}
+
+/// A fault for each part of this daemon that has failed, and is not well yet.
+pub fn failed_parts() -> impl Iterator<Item = HostFault> {
+    let failures = swarm_supervisor::failures().into_iter();
+    failures.map(|it| HostFault::PartFailed { part: it.part.to_owned(), output: Output(it.why) })
 }
 
 fn plugin(kind: &str, name: &str) -> Plugin {

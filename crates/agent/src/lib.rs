@@ -47,6 +47,7 @@ use std::time::Duration;
 use swarm_crypto::tls::{self, Credentials};
 use swarm_net::Net;
 use swarm_runtime::Runtime;
+use swarm_supervisor::catch;
 use swarm_types::object::node::TlsInfo;
 use swarm_types::{Node, TaskId};
 use tokio::sync::{oneshot, watch};
@@ -59,7 +60,7 @@ pub use crate::containers::{
     ContainerError, ContainerExposure, ContainerOptions, ContainerService, Containers,
     HostAccessCheck,
 };
-pub use crate::description::boot_id;
+pub use crate::description::{boot_id, failed_parts};
 pub use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 pub use crate::executor::{bridge_resolv_conf, host_servers};
@@ -365,7 +366,10 @@ impl Agent {
             present,
         };
         let (end, ended) = watch::channel(None);
-        let sessions = tokio::spawn(sessions.run(ended));
+        let sessions = tokio::spawn(async move {
+            // A panic closes the channel of the state, and the node then starts another agent.
+            let _ = catch("agent", sessions.run(ended)).await;
+        });
         Ok(Self {
             state: receiver,
             tasks,
@@ -380,7 +384,7 @@ impl Agent {
         })
     }
 
-    /// The present state and every later one.
+    /// The present state and every later one. The channel closes early if the agent has panicked.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<AgentState> {
         self.state.clone()
@@ -443,7 +447,7 @@ impl Agent {
 
     async fn ended(mut self, how: End) {
         self.end.send_replace(Some(how));
-        // An error only means that the task panicked. It has ended in any case.
+        // An error only means that the runtime shuts down.
         let _ = (&mut self.sessions).await;
         // The next agent of this process opens the same files. The sender is only dropped, so the
         // result is always an error.

@@ -8,9 +8,12 @@
 //! stored before its container is created, so a container that is not in the store is an orphan.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
+use swarm_supervisor::Part;
 use swarm_types::fault::TaskFault;
 use swarm_types::{Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
@@ -379,7 +382,14 @@ impl<E: Executor> Worker<E> {
         };
         let mut runner = life(status);
         let running = async move {
-            while runner.run(&mut receiver).await {
+            let mut part = Part::new("task runner");
+            loop {
+                let ran = part.run(runner.run(&mut receiver).map(Ok::<_, Infallible>)).await;
+                // After a panic the runner repeats its step, as it does after a restart of the daemon.
+                let Some(is_removed) = ran else { continue };
+                if !is_removed {
+                    return;
+                }
                 match reassigned(&closing, &receiver) {
                     Some(status) => runner = life(status),
                     None => return,

@@ -30,6 +30,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use swarm_proto::v1;
+use swarm_supervisor::Part;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -67,10 +68,11 @@ impl AuditLog {
     ///
     /// The thread cannot be started.
     pub fn open(dir: PathBuf) -> io::Result<Self> {
-        let (queue, messages) = mpsc::channel(BACKLOG);
+        let (queue, mut messages) = mpsc::channel(BACKLOG);
         let lost = Arc::<AtomicU64>::default();
-        let writer = Writer::new(Files::new(dir.clone(), files::LIMITS), lost.clone());
-        std::thread::Builder::new().name("audit".to_owned()).spawn(|| writer.run(messages))?;
+        let mut writer = Writer::new(Files::new(dir.clone(), files::LIMITS), lost.clone());
+        let write = move || Part::new("audit log").run_blocking(|| writer.run(&mut messages));
+        std::thread::Builder::new().name("audit".to_owned()).spawn(write)?;
         Ok(Self { dir, queue, lost })
     }
 

@@ -61,7 +61,7 @@ impl Writer {
         }
     }
 
-    pub(crate) fn run(mut self, mut messages: mpsc::Receiver<Message>) {
+    pub(crate) fn run(&mut self, messages: &mut mpsc::Receiver<Message>) {
         // The lines that arrive during one sync share the next one.
         let mut batch = Vec::new();
         while messages.blocking_recv_many(&mut batch, BACKLOG) > 0 {

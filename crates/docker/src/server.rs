@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use swarm_client::Client;
 use swarm_http::connections;
 use swarm_http::hangup::Hangup;
+use swarm_supervisor::spawn_until;
 use swarm_types::{Principal, Timestamp};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -80,10 +81,12 @@ impl Server {
             stopping,
         };
         let own = server.clone();
-        server.running.spawn(async move {
-            let client = own.node.client(Principal::LocalAdmin);
-            let work = async { tokio::join!(own.events.follow(&client), own.execs.expire()) };
-            own.stopping.run_until_cancelled(work).await;
+        spawn_until(&server.running, &server.stopping, "Docker event recorder", move || {
+            let own = own.clone();
+            async move {
+                let client = own.node.client(Principal::LocalAdmin);
+                tokio::join!(own.events.follow(&client), own.execs.expire());
+            }
         });
         server
     }

@@ -25,6 +25,7 @@ mod image_sources;
 mod key_file;
 mod leader;
 mod leader_contact;
+mod loops;
 mod manager_channel;
 mod managers;
 mod metrics;
@@ -55,7 +56,6 @@ use swarm_raft::Raft;
 use swarm_types::NodeId;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
@@ -220,7 +220,6 @@ pub struct Manager {
     core: Arc<Core>,
     credentials: Credentials,
     address: SocketAddr,
-    failed: watch::Receiver<bool>,
 }
 
 impl Manager {
@@ -236,38 +235,16 @@ impl Manager {
         core.binds = Some(bind_check::BindCheck(options.credentials.clone()));
         core.audit = options.audit;
         let core = Arc::new(core);
-        let mut loops = JoinSet::new();
-        loops.spawn(dispatcher::sessions::follow::run(core.clone()));
-        loops.spawn(leader::control_loop::run(core.clone()));
-        loops.spawn(leader::node_monitor::run(core.clone()));
-        loops.spawn(leader::role_manager::run(core.clone()));
-        loops.spawn(leader::root_rotation::run(core.clone()));
-        loops.spawn(leader::network_keys::run(core.clone()));
-        loops.spawn(leader::certificates::run(core.clone()));
-        loops.spawn(leader::cluster_backup::run(core.clone(), options.credentials.clone()));
-        loops.spawn(leader::repository::run(core.clone()));
-        loops.spawn(leader::verification::run(core.clone()));
-        loops.spawn(leader::alerts::run(core.clone()));
-        loops.spawn(leader::cluster_level::run(core.clone()));
-        loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));
-        loops.spawn(requests::run(core.clone(), options.credentials.clone()));
-        loops.spawn(port::serve(
-            core.clone(),
-            options.listener,
-            options.credentials.clone(),
-            options.peers,
-            options.users,
-        ));
-        let (tell, failed) = watch::channel(false);
-        core.tracker.spawn(supervise(core.clone(), loops, tell));
-        Ok(Self { core, credentials: options.credentials, address, failed })
-    }
-
-    /// Becomes true if a loop or server has ended unexpectedly. The manager has stopped then, and
-    /// its node must not continue without it.
-    #[must_use]
-    pub fn failed(&self) -> watch::Receiver<bool> {
-        self.failed.clone()
+        loops::start(&core, &options.credentials);
+        let port = port::Port {
+            core: core.clone(),
+            address,
+            credentials: options.credentials.clone(),
+            peers: options.peers,
+            users: options.users,
+        };
+        core.tracker.spawn(port.supervise(options.listener));
+        Ok(Self { core, credentials: options.credentials, address })
     }
 
     /// The control service for the node's own API.
@@ -327,67 +304,4 @@ impl Drop for Manager {
 
 fn control_server(core: &Arc<Core>, access: Access) -> ControlServer<Control> {
     ControlServer::new(Control::new(core.clone(), access)).max_decoding_message_size(MAX_REQUEST)
-}
-
-/// Waits for the loops. If one ends early, the manager stops: it would otherwise look alive but
-/// make no decisions.
-async fn supervise(core: Arc<Core>, mut loops: JoinSet<()>, tell: watch::Sender<bool>) {
-    let ended = loops.join_next().await;
-    if !core.stopping.is_cancelled() {
-        if let Some(Err(panic)) = ended {
-            tracing::error!(%panic, "a part of the manager failed");
-        }
-        tell.send_replace(true);
-        core.stopping.cancel();
-    }
-    while loops.join_next().await.is_some() {}
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::time::Instant;
-
-    use super::*;
-
-    /// A core with a store of one member, in a temporary directory.
-    async fn core() -> (tempfile::TempDir, Arc<Core>) {
-        testing::control_clock();
-        let dir = tempfile::tempdir().unwrap();
-        let mut ids = swarm_types::IdSource::seeded(1);
-        let node = ids.draw();
-        let options = swarm_raft::Options::new(dir.path().join("raft"), node, String::new());
-        let sealer = swarm_crypto::Sealer::new(&swarm_crypto::Key::generate(), 1);
-        let first =
-            swarm_types::Group { request: ids.draw(), expect: Vec::new(), changes: Vec::new() };
-        let raft = Raft::bootstrap(options, sealer, first).await.unwrap();
-        (dir, Arc::new(Core::new(node, raft)))
-    }
-
-    #[tokio::test]
-    async fn a_loop_that_panics_fails_the_manager_and_ends_the_others() {
-        let (_dir, core) = core().await;
-        let (tell, failed) = watch::channel(false);
-        let mut loops = JoinSet::new();
-        loops.spawn(leader::node_monitor::run(core.clone()));
-        loops.spawn(async { panic!("a bug") });
-
-        let supervised = supervise(core.clone(), loops, tell);
-        tokio::time::timeout(Duration::from_secs(10), supervised).await.unwrap();
-
-        assert!(*failed.borrow() && core.stopping.is_cancelled());
-    }
-
-    #[tokio::test]
-    async fn loops_that_end_on_stop_are_no_failure() {
-        let (_dir, core) = core().await;
-        let (tell, failed) = watch::channel(false);
-        let mut loops = JoinSet::new();
-        loops.spawn(leader::node_monitor::run(core.clone()));
-        core.stopping.cancel();
-
-        let began = Instant::now();
-        supervise(core, loops, tell).await;
-
-        assert!(!*failed.borrow() && began.elapsed() < Duration::from_secs(10));
-    }
 }

@@ -10,6 +10,8 @@
 
 use std::convert::Infallible;
 use std::future::{Future, ready};
+use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use swarm_proto::v1::ca_server::CaServer;
 use swarm_proto::v1::dispatcher_server::DispatcherServer;
 use swarm_proto::v1::managers_server::ManagersServer;
 use swarm_proto::v1::relay_server::RelayServer;
+use swarm_supervisor::{Part, supervise};
 use swarm_types::spec::node::NodeRole;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -115,47 +118,59 @@ impl CallerLimits {
     }
 }
 
-/// Serves the port until the manager stops.
-pub(crate) async fn serve(
-    core: Arc<Core>,
-    listener: TcpListener,
-    credentials: Credentials,
-    peers: mpsc::Sender<Connection>,
-    users: mpsc::Sender<UserConnection>,
-) {
+/// The managers' port, and where its connections go.
+pub(crate) struct Port {
+    pub(crate) core: Arc<Core>,
+    pub(crate) address: SocketAddr,
+    pub(crate) credentials: Credentials,
+    pub(crate) peers: mpsc::Sender<Connection>,
+    pub(crate) users: mpsc::Sender<UserConnection>,
+}
+
+impl Port {
+    /// Serves the port until the manager stops.
+    pub(crate) async fn supervise(self, listener: TcpListener) {
+        let mut first = Some(listener);
+        let served = supervise(Part::main_loop("manager port"), || serve(&self, first.take()));
+        let drained = async {
+            self.core.stopping.cancelled().await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        tokio::select! {
+            () = served => {}
+            // A client that does not read its answers must not delay the stop.
+            () = drained => {}
+        }
+    }
+}
+
+/// Opens the port again if a failure has closed `listener`.
+async fn serve(port: &Port, listener: Option<TcpListener>) -> io::Result<()> {
+    let Port { core, address, credentials, peers, users } = port;
+    let listener = match listener {
+        Some(listener) => listener,
+        None => TcpListener::bind(*address).await?,
+    };
     let stopping = core.stopping.clone();
     let docker = docker_certificate(core.clone());
     let incoming = tls::serve_with_docker(listener, credentials.clone(), docker, stopping.clone());
     let incoming = incoming.filter_map(|Ok(connection)| {
         let Some((certificate, closed)) = connection.user() else { return ready(Some(connection)) };
-        crate::users::accept(&core, connection, certificate, closed, &users);
+        crate::users::accept(core, connection, certificate, closed, users);
         ready(None)
     });
-    let routes = routes(&core, &credentials);
+    let routes = routes(core, credentials);
     let server = |limits: CallerLimits| {
         let (sender, connections) = mpsc::channel(1);
         (sender, limits.serve(routes.clone(), connections, stopping.clone()))
     };
     let [(strangers, first), (workers, second), (managers, third)] =
         [STRANGER, WORKER, MANAGER].map(server);
-    let served = async {
-        let sorted = async {
-            sort(incoming, &strangers, &workers, &managers, &peers).await;
-            Ok::<_, tonic::transport::Error>(())
-        };
-        try_join4(sorted, first, second, third).await
+    let sorted = async {
+        sort(incoming, &strangers, &workers, &managers, peers).await;
+        Ok::<_, tonic::transport::Error>(())
     };
-    let drained = async {
-        stopping.cancelled().await;
-        tokio::time::sleep(DRAIN_TIMEOUT).await;
-    };
-    tokio::select! {
-        served = served => if let Err(error) = served {
-            tracing::error!(%error, "the managers' port is closed");
-        },
-        // A client that does not read its answers must not delay the stop.
-        () = drained => {}
-    }
+    try_join4(sorted, first, second, third).await.map(drop).map_err(io::Error::other)
 }
 
 /// Passes each connection to the server for its kind of caller.

@@ -44,6 +44,15 @@ pub(crate) async fn on_thread<T: Send + 'static>(
     receive.await.map_err(lost)?
 }
 
+/// Runs `work` on a new thread, and blocks until it ends. Unlike `thread::spawn`, it doesn't panic if the host
+/// refuses the thread.
+pub(crate) fn wait_for_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let thread = std::thread::Builder::new().spawn(work)?;
+    thread.join().unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
+}
+
 /// Creates a namespace, moves the calling thread into it, and mounts it on `path`.
 ///
 /// # Errors

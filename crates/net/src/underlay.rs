@@ -3,7 +3,6 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::atomic::Ordering;
-use std::thread;
 
 use swarm_types::spec::network::largest_mtu;
 
@@ -11,6 +10,7 @@ use crate::cluster::ClusterNetwork;
 use crate::error::NetError;
 use crate::host::HostNetwork;
 use crate::netlink::route::{self, RouteSocket};
+use crate::netns::wait_for_thread;
 
 /// Size of the IPv4 and TCP headers in bytes.
 const TCP_HEADERS: u32 = 40;
@@ -22,12 +22,7 @@ const TCP_HEADERS: u32 = 40;
 /// An error of the kernel.
 pub fn underlay_mtu(addr: IpAddr) -> io::Result<Option<u32>> {
     // The socket needs its own runtime, which cannot run inside the caller's.
-    let mtu = thread::scope(|scope| scope.spawn(|| read_mtu(addr)).join());
-    mtu.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
-}
-
-fn read_mtu(addr: IpAddr) -> io::Result<Option<u32>> {
-    mtu(&mut RouteSocket::open()?, addr)
+    wait_for_thread(move || mtu(&mut RouteSocket::open()?, addr))
 }
 
 /// The source address that this host would use for packets to `peer`; `None` without a route. Sends

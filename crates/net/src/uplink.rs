@@ -3,9 +3,9 @@
 //! New links take the uplink's MTU, because downloads stall behind a smaller link wherever ICMP is lost. Other
 //! interfaces don't count, or installing a VPN such as Tailscale would shrink all packets.
 
+use std::io;
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering;
-use std::{io, thread};
 
 use swarm_types::defaults::IPV6_MTU;
 
@@ -13,6 +13,7 @@ use crate::error::NetError;
 use crate::host::HostNetwork;
 use crate::names;
 use crate::netlink::route::{self, Link, RouteSocket};
+use crate::netns::wait_for_thread;
 
 /// The kernel's default for a container's link.
 const ETHERNET_MTU: u32 = 1500;
@@ -53,8 +54,7 @@ fn small_mtu(uplinks: &[Uplink]) -> Option<u32> {
 #[must_use]
 pub fn small_uplink_mtu() -> Option<u32> {
     // The socket needs its own runtime, which cannot run inside the caller's.
-    let uplinks = thread::scope(|scope| scope.spawn(|| read(&mut RouteSocket::open()?)).join());
-    small_mtu(&uplinks.ok()?.ok()?)
+    small_mtu(&wait_for_thread(|| read(&mut RouteSocket::open()?)).ok()?)
 }
 
 impl HostNetwork {

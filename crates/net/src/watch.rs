@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use swarm_supervisor::spawn;
 use swarm_types::text::with_causes;
 use tokio::io::unix::AsyncFd;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, info};
 
 use crate::error::NetError;
@@ -43,25 +44,41 @@ const REST_FACTOR: u32 = 10;
 
 /// Background tasks that repair, sweep, and look for problems. Dropping this value stops them.
 #[derive(Debug)]
-pub(crate) struct Watch([JoinHandle<()>; 3]);
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.0.iter().for_each(JoinHandle::abort);
-    }
+pub(crate) struct Watch {
+    _parts: [AbortOnDropHandle<()>; 3],
 }
 
 impl Watch {
     /// Subscribes to notifications before it returns, so that no later change is missed.
     pub(crate) fn start(shared: Arc<Shared>) -> Result<Self, NetError> {
+        let mut first = Some(Notifications::subscribe()?);
+        let swept = Arc::clone(&shared);
+        let checked = Arc::clone(&shared);
+        let _parts = [
+            spawn("connection cleanup", move || sweep(Arc::clone(&swept))),
+            spawn("check of the host's network", move || host_checks::watch(Arc::clone(&checked))),
+            spawn("network repair", move || watch(Arc::clone(&shared), first.take())),
+        ];
+        Ok(Self { _parts })
+    }
+}
+
+/// The sockets on which the kernel reports changes.
+struct Notifications {
+    tables: AsyncFd<Socket>,
+    links: Links,
+    /// A kernel without IPsec has no encrypted networks.
+    ipsec: Option<AsyncFd<Socket>>,
+}
+
+impl Notifications {
+    fn subscribe() -> Result<Self, NetError> {
         let failed = |source| NetError::kernel("listen to netlink", source);
-        let tables = Socket::listen_everywhere().and_then(polled).map_err(failed)?;
-        let links = Links::listen().map_err(failed)?;
-        // A kernel without IPsec has no encrypted networks.
-        let ipsec = Socket::listen_to_ipsec().and_then(polled).ok();
-        let sweeper = tokio::spawn(sweep(Arc::clone(&shared)));
-        let looker = tokio::spawn(host_checks::watch(Arc::clone(&shared)));
-        Ok(Self([tokio::spawn(watch(shared, tables, links, ipsec)), sweeper, looker]))
+        Ok(Self {
+            tables: Socket::listen_everywhere().and_then(polled).map_err(failed)?,
+            links: Links::listen().map_err(failed)?,
+            ipsec: Socket::listen_to_ipsec().and_then(polled).ok(),
+        })
     }
 }
 
@@ -98,12 +115,10 @@ fn full_check_interval(took: Duration) -> Duration {
     (took * FULL_CHECK_FACTOR).clamp(FULL_CHECK_INTERVAL.0, FULL_CHECK_INTERVAL.1)
 }
 
-async fn watch(
-    shared: Arc<Shared>,
-    tables: AsyncFd<Socket>,
-    mut links: Links,
-    ipsec: Option<AsyncFd<Socket>>,
-) {
+/// Begins with a comparison, so a restart without `subscribed` misses no change either.
+async fn watch(shared: Arc<Shared>, subscribed: Option<Notifications>) -> Result<(), NetError> {
+    let Notifications { tables, mut links, ipsec } =
+        subscribed.map_or_else(Notifications::subscribe, Ok)?;
     let mut full_check = Instant::now();
     let mut broken = Broken::default();
     loop {

@@ -38,6 +38,7 @@ use swarm_proto::v1::images_server::ImagesServer;
 use swarm_proto::v1::tasks_server::TasksServer;
 use swarm_proto::v1::volumes_server::VolumesServer;
 use swarm_runtime::Runtime;
+use swarm_supervisor::{Outcome, spawn_until};
 use swarm_types::spec::node::NodeRole;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
@@ -86,31 +87,30 @@ pub struct LocalNode {
 impl LocalNode {
     /// Records CPU and memory of this node's tasks in `dir`, until the daemon stops.
     pub fn record_usage(&self, dir: PathBuf) {
-        let recorded = tasks::usage::record(self.clone(), dir);
-        let stopping = self.stopping.clone();
-        self.tracker.spawn(async move {
-            stopping.run_until_cancelled(recorded).await;
-        });
+        self.keep("usage recorder", move |node| tasks::usage::record(node, dir.clone()));
     }
 
     /// Keeps the logs of removed tasks within their limits, until the daemon stops.
     pub fn maintain_logs(&self) {
-        let node = self.clone();
-        self.tracker.spawn(async move {
-            let both =
-                futures::future::join(stored_logs::sweep(&node), stored_logs::mark_crashes(&node));
-            node.stopping.run_until_cancelled(both).await;
-        });
+        self.keep("log cleanup", |node| async move { stored_logs::sweep(&node).await });
+        self.keep("crash log keeper", |node| async move { stored_logs::mark_crashes(&node).await });
     }
 
     /// Updates the builders' image, stops idle builders and limits their caches, until the daemon stops.
     pub fn maintain_builders(&self) {
-        let node = self.clone();
-        self.tracker.spawn(async move {
-            let maintained = node.builders.maintain(|| node.stacks());
-            let both = futures::future::join(Box::pin(node.builders.pull_new_image()), maintained);
-            node.stopping.run_until_cancelled(both).await;
+        self.keep("builder update", |node| async move { node.builders.pull_new_image().await });
+        self.keep("builder cleanup", |node| async move {
+            node.builders.maintain(|| node.stacks()).await;
         });
+    }
+
+    /// Supervises a background task until the daemon stops.
+    fn keep<W>(&self, part: &'static str, start: impl Fn(Self) -> W + Send + 'static)
+    where
+        W: Future<Output: Outcome> + Send + 'static,
+    {
+        let node = self.clone();
+        spawn_until(&self.tracker, &self.stopping, part, move || start(node.clone()));
     }
 
     /// The stacks for which deployers can build here; `None` while the node cannot tell.
@@ -147,8 +147,15 @@ impl LocalNode {
 
     /// Serves calls of other nodes on these peer connections, until the stream ends. The listener
     /// that accepted the connections closes them when it shuts down.
-    pub async fn serve_peers(self, connections: impl Stream<Item = Connection> + Send + 'static) {
-        peers::serve(self, connections).await;
+    ///
+    /// # Errors
+    ///
+    /// The server has failed.
+    pub async fn serve_peers(
+        self,
+        connections: impl Stream<Item = Connection> + Send,
+    ) -> Result<(), tonic::transport::Error> {
+        peers::serve(self, connections).await
     }
 }
 

@@ -80,12 +80,12 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Result<swarm_agent::Peer, Statu
 /// Serves the connections until the stream ends.
 pub(crate) async fn serve(
     local: LocalNode,
-    connections: impl Stream<Item = Connection> + Send + 'static,
-) {
+    connections: impl Stream<Item = Connection> + Send,
+) -> Result<(), tonic::transport::Error> {
     let peers = PeersServer::new(Peers(local)).max_decoding_message_size(MAX_MESSAGE);
     // An interceptor runs before the body of the request is read.
     let authenticate = |request: Request<()>| caller(&request).map(|_| request);
-    let served = Server::builder()
+    Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(PEER_PING_TIMEOUT))
         .max_concurrent_streams(MAX_PEER_CALLS)
@@ -95,10 +95,8 @@ pub(crate) async fn serve(
         .max_frame_size(PEER_CALL_WINDOW / 4)
         .timeout(ANSWER_TIMEOUT)
         .add_service(InterceptedService::new(peers, authenticate))
-        .serve_with_incoming(connections.map(Ok::<_, Infallible>));
-    if let Err(error) = served.await {
-        tracing::error!(%error, "other nodes cannot call this node");
-    }
+        .serve_with_incoming(connections.map(Ok::<_, Infallible>))
+        .await
 }
 
 #[cfg(test)]

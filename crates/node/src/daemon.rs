@@ -15,6 +15,7 @@ use swarm_net::NetOnDemand;
 use swarm_node_services::{BuildHost, Builders, Membership};
 use swarm_runtime::Runtime;
 use swarm_runtime::sockets::{self, Protocol, Sockets};
+use swarm_supervisor::{Outcome, Part, keep_blocking_thread, spawn_until};
 use swarm_types::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
 use swarm_types::spec_warnings::ENGINE_VOLUMES;
 use tokio::sync::{mpsc, watch};
@@ -23,7 +24,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::host::log_writer;
 use crate::node_config::NodeConfig;
-use crate::options::{ENGINE_SOCKET, MEMORY_LIMIT};
+use crate::options::{ENGINE_SOCKET, MEMORY_LIMIT, PIDS_LIMIT};
 use crate::state_dir::{AUDIT, BUILD, LOGS, SPOOL, StateDir, VOLUMES};
 use crate::{NodeError, Options};
 
@@ -87,10 +88,22 @@ impl Daemon {
         let audit = AuditLog::open(options.state_dir.join(AUDIT)).map_err(unread())?;
         let tracker = TaskTracker::new();
         let stopping = CancellationToken::new();
-        let memory =
-            runtime.watch_memory(options.memory_reserve, options.run_dir.join(MEMORY_LIMIT));
-        tracker.spawn(stopping.clone().run_until_cancelled_owned(memory));
-        tracker.spawn(stopping.clone().run_until_cancelled_owned(runtime.watch_pool()));
+        spawn_until(&tracker, &stopping, "thread reserve", keep_blocking_thread);
+        spawn_until(&tracker, &stopping, "memory monitor", {
+            let runtime = runtime.clone();
+            let reserve = options.memory_reserve;
+            let record = options.run_dir.join(MEMORY_LIMIT);
+            move || runtime.watch_memory(reserve, record.clone())
+        });
+        spawn_until(&tracker, &stopping, "process id reserve", {
+            let runtime = runtime.clone();
+            let record = options.run_dir.join(PIDS_LIMIT);
+            move || runtime.watch_pids(record.clone())
+        });
+        spawn_until(&tracker, &stopping, "pool upkeep", {
+            let runtime = runtime.clone();
+            move || runtime.watch_pool()
+        });
         Ok(Self {
             dir,
             audit,
@@ -120,6 +133,14 @@ impl Daemon {
             tracker: self.tracker.clone(),
             stopping: self.stopping.clone(),
         })
+    }
+
+    /// Supervises a background task until the daemon stops.
+    pub(crate) fn keep<W>(&self, part: impl Into<Part>, start: impl FnMut() -> W + Send + 'static)
+    where
+        W: Future<Output: Outcome> + Send + 'static,
+    {
+        spawn_until(&self.tracker, &self.stopping, part, start);
     }
 
     /// Drops the work, and fails, when the daemon stops.

@@ -238,8 +238,8 @@ pub enum NodeError {
     /// The agent's store cannot be used.
     #[error(transparent)]
     Worker(#[from] swarm_agent::StoreError),
-    /// The agent cannot write its store.
-    #[error("the node's tasks: {why}; start the daemon again, containers keep running")]
+    /// The agent cannot write its store, or has panicked.
+    #[error("the node's tasks: {why}")]
     Agent {
         /// The agent's error.
         why: String,
@@ -252,15 +252,12 @@ pub enum NodeError {
         /// The cause.
         source: swarm_runtime::Error,
     },
-    /// A part of the manager failed; the log says which.
-    #[error("a part of the manager failed, the log says which; start the daemon again")]
-    Manager,
     /// The task that owns the node's state ended.
     #[error(
         "the task that changes the state of the node failed, the log says why; start the daemon again"
     )]
     Lifecycle,
-    /// The replicated store stopped; the node must be started again.
+    /// The replicated store stopped.
     #[error(transparent)]
     Stopped(#[from] StopReason),
     /// The cluster does not show the node as ready in time.

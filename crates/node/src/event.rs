@@ -18,6 +18,8 @@ pub(crate) enum Event {
     StoreRemoved { manager: String },
     /// The address of this manager's host has changed. `managers` has the addresses of its peers.
     AddressChanged { managers: Vec<String> },
-    /// A part cannot go on.
+    /// The agent or the store has failed, and only a new start of all parts replaces it.
+    Crashed(NodeError),
+    /// A part cannot go on, and would fail again after a restart.
     Failed(NodeError),
 }

@@ -5,16 +5,24 @@
 //! the parts, and starts those that the files describe ([`Lifecycle::start_parts`]).
 //! So a start after a crash and a promotion run the same code. Restarting only the parts that differ
 //! would be faster, but would need a path from each state to every other.
+//!
+//! A crashed agent or store takes that path too. The opened keys stay in this process, so the manager is not
+//! locked afterwards.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_crypto::key_file::KeyFileError;
 use swarm_crypto::{KeyFile, UnlockKey};
 use swarm_node_services::{LocalNode, Membership, UsageSeries};
+use swarm_supervisor::{self as supervisor, has_descriptors, has_threads};
+use swarm_types::StopNotice;
 use swarm_types::spec::node::NodeRole;
+use swarm_types::text::with_causes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::command::{Command, Handle, Message};
 use crate::daemon::Daemon;
@@ -35,6 +43,13 @@ use crate::state::{NodeState, Store};
 use crate::view::View;
 use crate::{NodeError, advertise, drill, rejoin};
 
+/// Longest pause before crashed parts restart. A manager votes during most of it if only its agent has crashed.
+const LONGEST_CRASH_PAUSE: Duration = Duration::from_secs(30);
+/// Pause after a failed start, and while the host refuses threads or descriptors.
+const START_RETRY: Duration = Duration::from_secs(1);
+/// Failed starts in a row after which the daemon exits. Those that lack threads or descriptors don't count.
+const MAX_FAILED_STARTS: u32 = 3;
+
 /// The state, and everything that changes with it.
 pub(crate) struct Lifecycle {
     daemon: Arc<Daemon>,
@@ -49,6 +64,10 @@ pub(crate) struct Lifecycle {
     keys: Option<KeyFile>,
     /// Failed attempts to change the role.
     role_attempts: u32,
+    /// The backoff for crashes of the parts.
+    crashes: supervisor::Part,
+    /// When the parts restart, if one of them has crashed.
+    restart_at: Option<Instant>,
     view: watch::Sender<Option<View>>,
     membership: watch::Sender<Membership>,
 }
@@ -80,6 +99,9 @@ impl Lifecycle {
             events: mpsc::channel(1).1,
             keys: None,
             role_attempts: 0,
+            crashes: supervisor::Part::new("cluster membership")
+                .with_longest_pause(LONGEST_CRASH_PAUSE),
+            restart_at: None,
             view,
             membership,
         };
@@ -91,10 +113,24 @@ impl Lifecycle {
         }
         this.publish();
         let (handle, messages) = Handle::new(this.view.subscribe());
-        Ok((handle, containers, tokio::spawn(this.run(messages))))
+        Ok((handle, containers, tokio::spawn(this.supervise(messages))))
     }
 
-    async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
+    async fn supervise(mut self, mut messages: mpsc::Receiver<Message>) {
+        let mut part = supervisor::Part::main_loop("node lifecycle");
+        while part.run(self.run(&mut messages)).await.is_none() {
+            if self.daemon.stopping.is_cancelled() {
+                return self.stop_parts(Stop::Daemon(StopNotice::Daemon)).await;
+            }
+            // The panic may have interrupted a change. The files say how to continue, as after a crash.
+            if !matches!(self.config(), Err(NodeError::NoMember)) {
+                self.restart_at = Some(Instant::now());
+            }
+            self.publish();
+        }
+    }
+
+    async fn run(&mut self, messages: &mut mpsc::Receiver<Message>) {
         loop {
             tokio::select! {
                 message = messages.recv() => match message {
@@ -111,11 +147,19 @@ impl Lifecycle {
                     self.follow(event).await;
                     self.publish();
                 }
+                () = until(self.restart_at) => {
+                    self.recover().await;
+                    self.publish();
+                }
             }
         }
     }
 
     async fn change(&mut self, command: Command) -> Result<String, NodeError> {
+        if self.restart_at.is_some() {
+            // A leave needs an agent to stop the tasks.
+            self.recover().await;
+        }
         if self.daemon.stopping.is_cancelled() || self.state == NodeState::Failed {
             return Err(NodeError::Stopping);
         }
@@ -142,7 +186,24 @@ impl Lifecycle {
             }
             Event::StoreRemoved { manager } => self.replace_store(manager).await,
             Event::AddressChanged { managers } => self.restart(managers).await,
+            Event::Crashed(_) if self.parts.is_none() => {}
+            Event::Crashed(error) => {
+                self.restart_at = Some(Instant::now() + self.crashes.fail(with_causes(&error)));
+            }
             Event::Failed(error) => self.fail(error),
+        }
+    }
+
+    /// Restarts the parts after a crash. Those that still work keep running until new ones can start.
+    async fn recover(&mut self) {
+        self.restart_at = None;
+        if self.daemon.stopping.is_cancelled() || self.state == NodeState::Failed {
+            return;
+        }
+        if has_resources() {
+            self.restart(Vec::new()).await;
+        } else {
+            self.restart_at = Some(Instant::now() + START_RETRY);
         }
     }
 
@@ -386,19 +447,28 @@ impl Lifecycle {
     }
 
     /// Restarts the parts as the files describe them. `managers` are more recent addresses than those in
-    /// `node.toml`. An error fails the node, because tasks without an agent must not go unnoticed.
+    /// `node.toml`. A lasting error fails the node, because tasks without an agent must not go unnoticed.
     async fn restart(&mut self, managers: Vec<String>) {
         self.stop_parts(Stop::Restart).await;
-        let mut config = match self.config() {
-            Ok(config) => config,
-            Err(error) => return self.fail(error),
-        };
+        let mut failed_starts = 0;
+        while let Err(error) = self.start_from_files(&managers).await {
+            self.crashes.fail(with_causes(&error));
+            failed_starts += u32::from(has_resources());
+            if failed_starts == MAX_FAILED_STARTS {
+                return self.fail(error);
+            }
+            if let Err(stopping) = self.daemon.unless_stopping(sleep(START_RETRY)).await {
+                return self.fail(stopping);
+            }
+        }
+    }
+
+    async fn start_from_files(&mut self, managers: &[String]) -> Result<(), NodeError> {
+        let mut config = self.config()?;
         if let Part::Manager { managers: known, .. } = &mut config.part {
-            known.splice(0..0, managers);
+            known.splice(0..0, managers.iter().cloned());
         }
-        if let Err(error) = self.start_parts(config, StoreSource::Disk).await {
-            self.fail(error);
-        }
+        self.start_parts(config, StoreSource::Disk).await
     }
 
     /// Starts the parts of the state that the files describe. It is the only function that starts
@@ -476,6 +546,7 @@ impl Lifecycle {
     }
 
     async fn stop_parts(&mut self, why: Stop) {
+        self.restart_at = None;
         let Some(parts) = self.parts.take() else { return };
         self.daemon.peer_port_error.send_replace(None);
         self.changing();
@@ -523,6 +594,18 @@ impl Lifecycle {
         let state = self.state;
         let failure = self.failure.clone();
         self.view.send_replace(Some(View { state, failure, member }));
+    }
+}
+
+fn has_resources() -> bool {
+    has_descriptors() && has_threads()
+}
+
+/// Waits until that time, or forever.
+async fn until(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
     }
 }
 

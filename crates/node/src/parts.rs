@@ -8,9 +8,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use swarm_agent::{Agent, AgentState, Known};
 use swarm_crypto::KeyFile;
 use swarm_node_services::{LocalNode, Member};
+use swarm_supervisor::{Outcome, Part, spawn_until};
 use swarm_types::StopNotice;
 use swarm_types::object::node::{NodeState, TlsInfo};
 use tokio::sync::{mpsc, watch};
@@ -25,7 +27,7 @@ use crate::event::Event;
 use crate::identity::NodeIdentity;
 use crate::manager::own_key::OwnKey;
 use crate::manager::raft_join::RaftJoin;
-use crate::manager::{ManagerParts, address_change, autolock};
+use crate::manager::{self, ManagerParts, address_change, autolock};
 use crate::node_config::NodeConfig;
 use crate::peer_port::PeerPort;
 use crate::renewal::{self, RootRotation, Signer};
@@ -87,14 +89,22 @@ impl Parts {
     /// Serves other nodes as a background task. The port is free again when those tasks have stopped.
     pub(crate) fn serve_peers(
         &mut self,
-        port: PeerPort,
+        mut port: PeerPort,
         local: LocalNode,
         identity: &NodeIdentity,
     ) {
-        self.has_own_listener = matches!(port, PeerPort::Own(_));
-        let connections =
-            port.connections(identity.credentials.clone(), self.background.stop.clone());
-        self.background.spawn(local.serve_peers(connections));
+        self.has_own_listener = matches!(port, PeerPort::Own(..));
+        let credentials = identity.credentials.clone();
+        let stop = self.background.stop.clone();
+        self.background.tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+            let mut part = Part::new("server for other nodes");
+            loop {
+                let served = port.serve(local.clone(), credentials.clone(), stop.clone());
+                if part.run(served).await.is_some() {
+                    return;
+                }
+            }
+        }));
     }
 
     /// Starts the background tasks. `role_attempts` is the number of failed changes of the role.
@@ -114,16 +124,37 @@ impl Parts {
             Some(manager) => Signer::Own(manager.server.authority()),
             None => Signer::Session(agent.clone(), credentials.clone()),
         };
-        background.spawn(role_change::watch(
-            self.view.config.part.role(),
-            role_attempts,
-            files.clone(),
-            credentials.clone(),
-            agent.clone(),
-            background.events.clone(),
-        ));
-        background.report(failure(agent.clone()));
-        background.spawn(renewal::keep_valid(files, credentials, signer, agent, rotation));
+        background.spawn("role monitor", {
+            let role = self.view.config.part.role();
+            let files = files.clone();
+            let credentials = credentials.clone();
+            let agent = agent.clone();
+            let events = background.events.clone();
+            move || {
+                role_change::watch(
+                    role,
+                    role_attempts,
+                    files.clone(),
+                    credentials.clone(),
+                    agent.clone(),
+                    events.clone(),
+                )
+            }
+        });
+        background.report("agent monitor", {
+            let agent = agent.clone();
+            move || failure(agent.clone())
+        });
+        let rotation = Arc::new(rotation);
+        background.spawn("node certificate renewal", move || {
+            renewal::keep_valid(
+                files.clone(),
+                credentials.clone(),
+                signer.clone(),
+                agent.clone(),
+                rotation.clone(),
+            )
+        });
         self.watch_manager(daemon, identity, keys);
     }
 
@@ -131,14 +162,22 @@ impl Parts {
         let (Some(manager), config) = (&self.manager, &self.view.config) else { return };
         let background = &self.background;
         let raft = manager.raft.clone();
-        let failure = manager.failure();
-        background.report(async { Event::Failed(failure.await) });
+        background.report("Raft monitor", {
+            let raft = raft.clone();
+            move || manager::failure(raft.clone())
+        });
         let join = RaftJoin::new(daemon, config, &raft, identity);
-        background.report(async { Event::StoreRemoved { manager: join.keep().await } });
+        background.report("Raft membership check", move || {
+            join.clone().keep().map(|manager| Event::StoreRemoved { manager })
+        });
         if let Some(advertise) = config.part.advertise() {
+            let node = config.node;
             let listened = config.listened(&daemon.options);
-            let changed = address_change::changed(config.node, advertise, listened, raft.clone());
-            background.report(async { Event::AddressChanged { managers: changed.await } });
+            let raft = raft.clone();
+            background.report("address monitor", move || {
+                let changed = address_change::changed(node, advertise, listened, raft.clone());
+                changed.map(|managers| Event::AddressChanged { managers })
+            });
         }
         let Some(mut keys) = keys else { return };
         let mut own_key = OwnKey {
@@ -152,10 +191,15 @@ impl Parts {
         let mut agent = self.agent.state();
         let stop = background.stop.clone();
         self.keys = Some(background.tasks.spawn(async move {
-            let follow =
-                autolock::follow(&raft, &mut keys, &path, &mut own_key, &index, &mut agent);
-            stop.run_until_cancelled(follow).await;
-            keys
+            let mut part = Part::new("autolock");
+            loop {
+                let follow =
+                    autolock::follow(&raft, &mut keys, &path, &mut own_key, &index, &mut agent);
+                let has_failed = stop.run_until_cancelled(part.run(follow)).await == Some(None);
+                if !has_failed {
+                    return keys;
+                }
+            }
         }));
     }
 
@@ -225,19 +269,26 @@ struct Background {
 }
 
 impl Background {
-    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move {
-            stop.run_until_cancelled(work).await;
-        });
+    fn spawn<W>(&self, part: &'static str, start: impl FnMut() -> W + Send + 'static)
+    where
+        W: Future<Output: Outcome> + Send + 'static,
+    {
+        spawn_until(&self.tasks, &self.stop, part, start);
     }
 
     /// Reports an event once it happens.
-    fn report(&self, event: impl Future<Output = Event> + Send + 'static) {
+    fn report<W>(&self, part: &'static str, mut watch: impl FnMut() -> W + Send + 'static)
+    where
+        W: Future<Output = Event> + Send + 'static,
+    {
         let events = self.events.clone();
-        self.spawn(async move {
-            // Without a receiver the parts are about to stop.
-            let _ = events.send(event.await).await;
+        self.spawn(part, move || {
+            let event = watch();
+            let events = events.clone();
+            async move {
+                // Without a receiver the parts are about to stop.
+                let _ = events.send(event.await).await;
+            }
         });
     }
 }
@@ -255,11 +306,9 @@ async fn failure(mut agent: watch::Receiver<AgentState>) -> Event {
         AgentState::Failed { why } => Some(why.clone()),
         _ => None,
     });
-    match why {
-        Some(why) => Event::Failed(NodeError::Agent { why }),
-        // The agent of a removed node ends, too.
-        None => std::future::pending().await,
-    }
+    // This task stops before the agent does, so only a panic closes the channel.
+    let why = why.unwrap_or_else(|| "the agent has panicked".to_owned());
+    Event::Crashed(NodeError::Agent { why })
 }
 
 /// Starts the agent. `own` is the address of the manager on this node.

@@ -9,6 +9,7 @@ mod expired;
 mod root;
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_agent::AgentState;
@@ -42,6 +43,7 @@ const MAX_JITTER_SECS: u32 = 3;
 pub(crate) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The authority that signs the renewal.
+#[derive(Clone)]
 pub(crate) enum Signer {
     /// The manager on this node.
     Own(Authority),
@@ -55,7 +57,7 @@ pub(crate) async fn keep_valid(
     credentials: Credentials,
     signer: Signer,
     mut agent: watch::Receiver<AgentState>,
-    rotation: RootRotation,
+    rotation: Arc<RootRotation>,
 ) {
     let mut share = IdSource::system().between(SHARE.0, SHARE.1);
     let mut logged = String::new();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use openraft::rt::WatchReceiver as _;
 use swarm_crypto::seal::Sealer;
+use swarm_supervisor::supervise;
 use swarm_types::Group;
 use tokio::time::timeout;
 
@@ -106,9 +107,11 @@ impl Raft {
         let member = rand::random_range(1..=MemberId::MAX);
         let opened = log::create(store.clone(), member, epoch).await?;
         let this = Self::start(store, opened, &options).await?;
-        let metrics = this.0.raft.metrics();
+        let raft = this.0.raft.clone();
         let log = this.0.log.clone();
-        drop(this.spawn(complete(member, metrics, log, this.completion())));
+        let noted = this.completion();
+        let join = move || complete(member, raft.metrics(), log.clone(), noted.clone());
+        drop(this.spawn(supervise("Raft join", join)));
         Ok(this)
     }
 

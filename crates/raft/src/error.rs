@@ -105,7 +105,7 @@ impl OpenError {
     }
 }
 
-/// Why the store stopped. The process must end; its next start checks the store.
+/// Why the store stopped. It must be opened again, which checks it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StopReason {
     /// The disk failed. After a failed write it is unknown which data is durable.
@@ -122,7 +122,7 @@ pub enum StopReason {
     #[error("the replicated state stopped: {0}")]
     State(#[source] swarm_state::Halt),
     /// A bug.
-    #[error("internal error in the raft {part}: {message}")]
+    #[error("internal error in the store ({part}): {message}")]
     Panicked {
         /// The part of this crate.
         part: &'static str,

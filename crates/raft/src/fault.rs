@@ -1,8 +1,8 @@
 //! The reason why the store stopped. The first reason stays.
 
-use std::any::Any;
 use std::sync::Arc;
 
+use swarm_supervisor::{Part, catch};
 use tokio::sync::watch;
 
 use crate::error::StopReason;
@@ -59,10 +59,11 @@ impl Fault {
             Err(_) => StopReason::ShutDown,
         }
     }
-}
 
-/// The message of a panic.
-pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
+    /// Runs a task whose panic may leave proposals, reads or the leadership half handled. It stops the store.
+    pub(crate) async fn stop_on_panic(self, part: &'static str, task: impl Future<Output = ()>) {
+        if let Err(message) = catch(Part::main_loop(part), task).await {
+            self.raise(StopReason::Panicked { part, message });
+        }
+    }
 }

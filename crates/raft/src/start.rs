@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use swarm_supervisor::supervise;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -107,7 +108,7 @@ impl Raft {
         let granted_lease = Arc::new(GrantedLease::new(raft.clone()));
         let watcher = LeadershipWatcher {
             metrics: raft.metrics(),
-            leadership: publish_leadership,
+            leadership: publish_leadership.clone(),
             members: publish_members,
             log: log.clone(),
             fault: fault.clone(),
@@ -119,20 +120,35 @@ impl Raft {
             heartbeats: set_heartbeats,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn({
+        tasks.spawn(fault.clone().stop_on_panic("Raft election timer", {
             let granted_lease = granted_lease.clone();
             let heartbeat = options.heartbeat;
             let (shortest, longest) = options.election;
             async move { granted_lease.run(heartbeat, shortest + longest).await }
+        }));
+        let watching = fault.clone().stop_on_panic("Raft leadership monitor", watcher.run());
+        tasks.spawn(async move {
+            watching.await;
+            // After a panic, the last value could still say that this member leads.
+            publish_leadership.send_replace(Leadership::NoQuorum);
         });
-        tasks.spawn(watcher.run());
-        tasks.spawn(proposer.run(queue.clone(), leadership.clone()));
-        tasks.spawn(batcher.run());
-        tasks.spawn(compactor.clone().run());
-        tasks.spawn(log.clone().watch_free_space());
-        let changed = raft.clone();
-        let led = leadership.clone();
-        tasks.spawn(finish_interrupted_changes(changed, led, fault.clone()));
+        let proposing = proposer.run(queue.clone(), leadership.clone());
+        tasks.spawn(fault.clone().stop_on_panic("Raft proposer", proposing));
+        tasks.spawn(fault.clone().stop_on_panic("Raft reader", batcher.run()));
+        tasks.spawn(supervise("Raft log compaction", {
+            let compactor = compactor.clone();
+            move || compactor.clone().run()
+        }));
+        tasks.spawn(supervise("Raft disk check", {
+            let log = log.clone();
+            move || log.clone().watch_free_space()
+        }));
+        tasks.spawn(supervise("Raft membership repair", {
+            let raft = raft.clone();
+            let leadership = leadership.clone();
+            let fault = fault.clone();
+            move || finish_interrupted_changes(raft.clone(), leadership.clone(), fault.clone())
+        }));
         let inner = Inner {
             raft,
             publisher,
@@ -161,8 +177,13 @@ impl Raft {
         let this = Self(Arc::new(inner));
         // These tasks have weak handles: a strong one would keep the store running.
         let granted_lease = this.0.granted_lease.clone();
-        drop(this.spawn(replace_ended_leaders(Arc::downgrade(&this.0), granted_lease)));
-        drop(this.spawn(leave_full_disk(Arc::downgrade(&this.0), this.leadership())));
+        let weak = Arc::downgrade(&this.0);
+        let campaign = move || replace_ended_leaders(weak.clone(), granted_lease.clone());
+        drop(this.spawn(supervise("Raft early election", campaign)));
+        let weak = Arc::downgrade(&this.0);
+        let leadership = this.leadership();
+        let hand_over = move || leave_full_disk(weak.clone(), leadership.clone());
+        drop(this.spawn(supervise("Raft handover on a full disk", hand_over)));
         Ok(this)
     }
 }

@@ -1,6 +1,6 @@
 //! Health checks of a standalone container. An unhealthy container keeps running.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use swarm_proto::v1::local_container::Phase;
@@ -35,18 +35,18 @@ impl Owner {
             return;
         }
         self.live.probing = run.map(|started_at_ns| {
-            let view = Arc::clone(&self.view);
-            let probes = tokio::spawn(probe(Arc::clone(&self.parts), self.task.clone(), view));
-            Probing { started_at_ns, _probes: AbortOnDropHandle::new(probes) }
+            // Watchers see the container as removed when the last strong sender is dropped.
+            let view = Arc::downgrade(&self.view);
+            let parts = Arc::clone(&self.parts);
+            let task = self.task.clone();
+            let start = move || probe(Arc::clone(&parts), task.clone(), view.clone());
+            Probing { started_at_ns, _probes: swarm_supervisor::spawn("health check", start) }
         });
     }
 }
 
-async fn probe(parts: Arc<Parts>, task: Task, view: Arc<watch::Sender<ContainerView>>) {
-    // Hold only a weak sender: watchers see the container as removed when the last sender is dropped.
-    let sender = Arc::downgrade(&view);
-    let known = view.borrow().health.as_ref().map(|health| health.state);
-    drop(view);
+async fn probe(parts: Arc<Parts>, task: Task, sender: Weak<watch::Sender<ContainerView>>) {
+    let known = sender.upgrade().and_then(|view| Some(view.borrow().health.as_ref()?.state));
     let check = loop {
         match parts.executor.check(&task).await {
             Ok(Some(check)) => break check,

@@ -280,7 +280,10 @@ impl Containers {
         networks.keep_only(&run);
         let files_of_tasks = agent_dir.join("files");
         let dirs = [executor.files.clone(), files_of_tasks.clone()];
-        let resolv = AbortOnDropHandle::new(tokio::spawn(resolv::follow(networks.clone(), dirs)));
+        let resolv = swarm_supervisor::spawn("resolv.conf monitor", {
+            let networks = networks.clone();
+            move || resolv::follow(networks.clone(), dirs.clone())
+        });
         // Load all peers first: a starting container needs its dependencies and the reserved addresses.
         let peers = known.iter().filter_map(|record| {
             let task = records::task(record).ok()?;
@@ -321,7 +324,7 @@ impl Containers {
         let mut owner =
             Owner { parts, record, task, requests: inbox, view, readers: of_owner, live };
         owner.publish();
-        let owner = AbortOnDropHandle::new(tokio::spawn(owner.run(by)));
+        let owner = AbortOnDropHandle::new(tokio::spawn(owner.supervise(by)));
         self.all().insert(id, Entry { requests, view: seen, readers, _owner: owner });
         Ok(id)
     }

@@ -8,6 +8,7 @@ use swarm_proto::v1::change_container_request::Update;
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, ContainerRecord, LocalContainer};
 use swarm_runtime::Signal;
+use swarm_supervisor::Part;
 use swarm_types::fault::Fault;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{ClusterTime, Task, TaskId, TaskState, Timestamp};
@@ -144,7 +145,15 @@ impl Owner {
     }
 
     /// Manages the container until it is removed or the daemon stops.
-    pub(super) async fn run(mut self, written_by: WrittenBy) {
+    pub(super) async fn supervise(mut self, mut written_by: WrittenBy) {
+        let mut part = Part::new("container runner");
+        while part.run(self.run(written_by)).await.is_none() {
+            // The record may be in the middle of a change, as after a crash.
+            written_by = WrittenBy::EarlierDaemon;
+        }
+    }
+
+    async fn run(&mut self, written_by: WrittenBy) {
         let mut peers = self.parts.peers.subscribe();
         peers.mark_changed();
         if written_by == WrittenBy::EarlierDaemon {

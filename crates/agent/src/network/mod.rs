@@ -179,8 +179,16 @@ impl Networks {
             progress: Progress::default(),
             held_ports: HeldPorts::default(),
         });
-        let applier = tokio::spawn(Arc::clone(&shared).apply_changes());
-        Ok(Self { shared, _applier: Arc::new(AbortOnDropHandle::new(applier)) })
+        let applied = Arc::clone(&shared);
+        let mut is_restart = false;
+        let applier = swarm_supervisor::spawn("network setup", move || {
+            // The failed run may have taken the notification of a change.
+            if std::mem::replace(&mut is_restart, true) {
+                applied.changed.notify_one();
+            }
+            Arc::clone(&applied).apply_changes()
+        });
+        Ok(Self { shared, _applier: Arc::new(applier) })
     }
 
     /// Begins to take the networks of a cluster. `source` is the source address of packets to other

@@ -29,8 +29,11 @@ impl Names {
         if !networks.is_empty() && self.process.is_none() {
             let program = self.program.clone();
             let run_dir = self.run_dir.clone();
-            let process = async move { dns::keep_running(&program, &run_dir).await };
-            self.process = Some(AbortOnDropHandle::new(tokio::spawn(process)));
+            self.process = Some(swarm_supervisor::spawn("DNS monitor", move || {
+                let program = program.clone();
+                let run_dir = run_dir.clone();
+                async move { dns::keep_running(&program, &run_dir).await }
+            }));
         }
         let gone = self.written.keys().filter(|id| !networks.contains_key(*id));
         for id in gone.cloned().collect::<Vec<_>>() {

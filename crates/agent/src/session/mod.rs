@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use rand::seq::SliceRandom;
 use swarm_proto::{field, v1};
+use swarm_supervisor::{Part, supervise};
 use swarm_types::StopNotice;
 use swarm_types::defaults::HEARTBEAT_PERIOD;
 use swarm_types::object::node::{NodeDescription, TlsInfo};
@@ -117,7 +118,7 @@ impl<E: Executor> Sessions<E> {
                 AgentState::Stopped
             }
             why = store.failed() => AgentState::Failed { why },
-            never = self.forever() => match never {},
+            never = self.supervised() => match never {},
             never = run_volume_jobs(volumes.as_ref()) => match never {},
         };
         self.worker.stop().await;
@@ -157,6 +158,17 @@ impl<E: Executor> Sessions<E> {
         let Some(mut session) = self.present.send_replace(None) else { return };
         if let Err(status) = session.announce_stop(StopNotice::Daemon).await {
             warn!(%status, "the managers do not know that this daemon is shutting down");
+        }
+    }
+
+    /// The runners outlive a panic of the session, as they outlive its end.
+    async fn supervised(&mut self) -> Infallible {
+        let mut part = Part::main_loop("session");
+        loop {
+            part.run(self.forever()).await;
+            self.present.send_replace(None);
+            let why = "the session has failed".to_owned();
+            self.state.send_replace(AgentState::Searching { why, managers: self.managers.known() });
         }
     }
 
@@ -259,9 +271,19 @@ impl<E: Executor> Sessions<E> {
         lease.renew(sent_at);
         info!(manager, session = %String::from_utf8_lossy(&open.id), "session");
         let Open { client, relay, id, epoch, mut period, first, messages } = open;
-        let images = clean(self.images.as_ref());
-        let requests = requests::report(&self.requests, client.clone());
-        let calls = reverse_tunnel::keep_tunnel(relay, id.clone(), epoch, self.calls.clone());
+        // Heartbeats continue while one of these fails.
+        let images = supervise("image cleanup", || clean(self.images.as_ref()));
+        let volumes = supervise("volume report", || report_volumes(self.volumes.as_ref()));
+        let requests = supervise("request report", {
+            let feed = &self.requests;
+            let client = client.clone();
+            move || requests::report(feed, client.clone())
+        });
+        let calls = supervise("reverse tunnel", {
+            let id = id.clone();
+            let calls = self.calls.clone();
+            move || reverse_tunnel::keep_tunnel(relay.clone(), id.clone(), epoch, calls.clone())
+        });
         let streams = SessionClient { client, id, epoch };
         self.present.send_replace(Some(streams.clone()));
         let host_stops = streams.clone().announce_host_stop(self.host_stops.clone());
@@ -287,7 +309,7 @@ impl<E: Executor> Sessions<E> {
             never = calls => match never {},
             never = requests => match never {},
             never = images => match never {},
-            never = report_volumes(self.volumes.as_ref()) => match never {},
+            never = volumes => match never {},
             never = host_stops => match never {},
         };
         self.present.send_replace(None);

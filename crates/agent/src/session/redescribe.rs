@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_supervisor::has_descriptors;
 use swarm_types::object::node::{NodeDescription, TlsInfo};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -51,7 +52,9 @@ pub(super) async fn redescribe(
         }
         is_urgent &= (&present.host.tcp_ports, &present.host.udp_ports)
             != (&reported.host.tcp_ports, &reported.host.udp_ports);
-        if is_urgent && budget > 0 || present != reported && last.elapsed() >= pause {
+        let is_due = is_urgent && budget > 0 || present != reported && last.elapsed() >= pause;
+        // Without descriptors, the host would seem to have lost its memory and its devices.
+        if is_due && has_descriptors() {
             budget = budget.saturating_sub(1);
             match session.describe(&present).await {
                 Ok(()) => {

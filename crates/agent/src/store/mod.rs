@@ -206,12 +206,9 @@ impl Store {
     /// Resolves with the reason when the store fails.
     pub(crate) async fn failed(&self) -> String {
         let mut failure = self.failure.clone();
-        if let Ok(why) = failure.wait_for(Option::is_some).await
-            && let Some(why) = why.as_ref()
-        {
-            return why.clone();
-        }
-        std::future::pending().await
+        let why = failure.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
+        // While this handle exists, only a panic ends the thread without a reason.
+        why.unwrap_or_else(|| "the thread of the task store has panicked".to_owned())
     }
 
     async fn send(

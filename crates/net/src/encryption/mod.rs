@@ -19,7 +19,6 @@ mod sync;
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
@@ -38,6 +37,7 @@ use crate::mesh::number;
 use crate::netlink::nft::expr::Expr;
 use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
 use crate::netlink::{Message, Socket, ipsec};
+use crate::netns::wait_for_thread;
 use crate::observe::Kernel;
 
 const TABLE: &str = "swarm-ipsec";
@@ -205,7 +205,7 @@ fn table(port: u16) -> Table {
 
 /// Sets up encryption in a temporary namespace.
 fn try_out() -> io::Result<()> {
-    let tried = thread::spawn(|| {
+    wait_for_thread(|| {
         unshare(CloneFlags::CLONE_NEWNET)?;
         let port = defaults::ENCRYPTED_DATA_PATH_PORT;
         let key = Sensitive::new(vec![0; 32]);
@@ -214,8 +214,7 @@ fn try_out() -> io::Result<()> {
         let peers = [Pair { known: own, local: own, peer: Ipv4Addr::new(192, 0, 2, 2) }].into();
         bring(Some(&Desired { port, keys: Some(Keys::derive(&[key], &peers)) }))?;
         table(port).sync(&mut Socket::open()?).map(drop)
-    });
-    tried.join().unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
+    })
 }
 
 /// The value is valid even if another thread panicked while it held the lock.

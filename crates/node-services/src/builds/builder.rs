@@ -210,7 +210,8 @@ impl Builder {
                 self.stopping.run_until_cancelled(self.registry.clone().serve(images));
             tokio::join!(self.supervise(steps), serve_images).0
         };
-        match ended.await {
+        let ended = swarm_supervisor::catch("builder", ended).await;
+        match ended.unwrap_or_else(|panic| Err(Status::internal(panic))) {
             Ok(()) => info!(stack, "the builder has stopped"),
             Err(failure) => self.fail(failure),
         }

@@ -25,6 +25,7 @@ mod volume_data;
 use std::collections::BTreeMap;
 use std::io;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_manager::{CALL_WINDOW, MAX_CALLS};
@@ -34,7 +35,7 @@ use swarm_runtime::{Error, Permit, Signal, UnknownSignal};
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{NodeId, Task, TaskId};
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
@@ -565,9 +566,18 @@ impl tasks_server::Tasks for Tasks {
 
 /// Serves the connections by which managers call, until the agent that takes them ends.
 pub(crate) fn serve(local: &LocalNode, connections: mpsc::Receiver<DuplexStream>) {
+    let connections = Arc::new(Mutex::new(connections));
+    local.keep("server for managers", move |local| serve_managers(local, connections.clone()));
+}
+
+async fn serve_managers(
+    local: LocalNode,
+    connections: Arc<Mutex<mpsc::Receiver<DuplexStream>>>,
+) -> Result<(), tonic::transport::Error> {
     let tasks = Tasks::new(local.clone(), Callers::Managers);
-    let connections = ReceiverStream::new(connections).map(Ok::<_, io::Error>);
-    let served = Server::builder()
+    let mut connections = connections.lock().await;
+    let connections = futures::stream::poll_fn(|context| connections.poll_recv(context));
+    Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
         // A command that does not take its input must not hold up other calls.
@@ -579,13 +589,8 @@ pub(crate) fn serve(local: &LocalNode, connections: mpsc::Receiver<DuplexStream>
             local.clone(),
             Callers::Managers,
         )))
-        .serve_with_incoming(connections);
-    let stopping = local.stopping.clone();
-    local.tracker.spawn(async move {
-        if let Some(Err(error)) = stopping.run_until_cancelled(served).await {
-            tracing::error!(%error, "managers cannot call this node");
-        }
-    });
+        .serve_with_incoming(connections.map(Ok::<_, io::Error>))
+        .await
 }
 
 fn task_id(bytes: &[u8]) -> Result<TaskId, Status> {

@@ -44,7 +44,7 @@ pub(crate) async fn serve(
     let api = Api { services, daemon: daemon.clone(), view: lifecycle.view.clone() };
     // Open Docker's API first, so that it is available as soon as the node's own socket answers.
     docker::open(daemon).await?;
-    socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;
+    socket::serve(&api)?;
     let docker = docker::start(&api);
     users::serve(users, &api, docker.clone());
     page::serve(api.clone());

@@ -1,6 +1,7 @@
 //! Serves the sockets of [`swarm_runtime::sockets`]: those that containers mount, and the host's socket
 //! of Docker's API. The socket that a client connects to settles its principal.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use swarm_docker::Server;
 use swarm_http::hangup::Hangup;
 use swarm_runtime::sockets::{ApiAccess, Owner, Protocol, Socket, SocketTable, Sockets};
+use swarm_supervisor::supervise;
 use swarm_types::{ContainerPrincipal, Principal, Rights, Role, Stacks};
 use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
@@ -29,11 +31,9 @@ const HOLDER_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) fn serve(api: Api, docker: Option<Server>) {
     let daemon = api.daemon.clone();
     let sockets = daemon.sockets.clone();
-    let stopping = daemon.stopping.clone();
-    daemon.tracker.spawn(async move {
-        let work = async { tokio::join!(follow(Servers { api, docker }), supervise(sockets)) };
-        stopping.run_until_cancelled(work).await;
-    });
+    daemon.keep("socket holder monitor", move || keep_holder(sockets.clone()));
+    let servers = Servers { api, docker };
+    daemon.keep("socket list", move || follow(servers.clone()));
 }
 
 #[derive(Clone)]
@@ -42,7 +42,7 @@ struct Servers {
     docker: Option<Server>,
 }
 
-async fn supervise(sockets: Sockets) {
+async fn keep_holder(sockets: Sockets) {
     loop {
         tokio::time::sleep(HOLDER_INTERVAL).await;
         let sockets = sockets.clone();
@@ -55,6 +55,9 @@ async fn follow(servers: Servers) {
     let daemon = &servers.api.daemon;
     let mut changes = daemon.sockets.subscribe();
     let mut served = SocketTable::new();
+    // A restart serves all sockets again.
+    let listening = daemon.stopping.child_token();
+    let _stop_listening = listening.clone().drop_guard();
     loop {
         let table = changes.borrow_and_update().clone();
         for (path, socket) in &table {
@@ -67,9 +70,9 @@ async fn follow(servers: Servers) {
             }
             let servers = servers.clone();
             let socket = socket.clone();
-            let closed = daemon.stopping.child_token();
+            let closed = listening.child_token();
             daemon.tracker.spawn(async move {
-                let accepting = accept(&servers, &socket, &closed);
+                let accepting = supervise("socket server", || accept(&servers, &socket, &closed));
                 closed.run_until_cancelled(socket.closed.run_until_cancelled(accepting)).await;
                 closed.cancel();
             });
@@ -94,14 +97,8 @@ fn remove(path: &Path) {
 }
 
 /// Serves connections. They end when `closed` is cancelled.
-async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) {
-    let listener = match socket.listener.try_clone().and_then(UnixListener::from_std) {
-        Ok(listener) => listener,
-        Err(error) => {
-            let path = socket.binding.path.display();
-            return tracing::error!(%error, %path, "cannot serve a socket of the API");
-        }
-    };
+async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) -> io::Result<()> {
+    let listener = socket.listener.try_clone().and_then(UnixListener::from_std)?;
     let protocol = socket.binding.protocol;
     let principal = principal(&socket.binding.owner);
     let slots = Arc::new(Semaphore::new(match socket.binding.owner {
@@ -136,6 +133,7 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
             }
         });
     }
+    Ok(())
 }
 
 fn principal(owner: &Owner) -> Principal {

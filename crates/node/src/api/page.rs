@@ -20,9 +20,7 @@ pub(crate) const FIX: &str =
 
 /// Follows the node's role until the daemon stops.
 pub(super) fn serve(api: Api) {
-    let tracker = api.daemon.tracker.clone();
-    let stopping = api.daemon.stopping.clone();
-    tracker.spawn(async move { stopping.run_until_cancelled(follow(api)).await });
+    api.daemon.clone().keep("web page", move || follow(api.clone()));
 }
 
 /// The address of the page's port; `None` if the page is off.

@@ -3,14 +3,14 @@
 
 use std::fs;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use swarm_runtime::sockets;
+use swarm_supervisor::Part;
 use swarm_types::Principal;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic::transport::Server;
 
 use super::Api;
@@ -19,17 +19,23 @@ use crate::{NodeError, Options};
 /// Pause after accepting a connection fails for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the socket until the daemon stops.
-pub(super) fn serve(
-    options: &Options,
-    api: &Api,
-    tracker: &TaskTracker,
-    stopping: &CancellationToken,
-) -> Result<(), NodeError> {
-    let path = options.socket();
-    // Only one daemon runs on this host, so a file at this path is left from a crash.
-    let listener = sockets::listen(&path).and_then(UnixListener::from_std);
-    let listener = listener.map_err(NodeError::io("open", &path))?;
+/// Serves the socket until the daemon stops. Open calls are dropped then, because they could delay the stop.
+pub(super) fn serve(api: &Api) -> Result<(), NodeError> {
+    let path = api.daemon.options.socket();
+    let mut first = Some(listen(&path).map_err(NodeError::io("open", &path))?);
+    let own = api.clone();
+    api.daemon.keep(Part::main_loop("API socket"), move || run(own.clone(), first.take()));
+    Ok(())
+}
+
+/// Only one daemon runs on this host, so a file at this path is left from a crash.
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    sockets::listen(path).and_then(UnixListener::from_std)
+}
+
+/// Opens the socket again if a failure has closed `listener`.
+async fn run(api: Api, listener: Option<UnixListener>) -> io::Result<()> {
+    let listener = listener.map_or_else(|| listen(&api.daemon.options.socket()), Ok)?;
     let connections = futures::stream::unfold(listener, |listener| async {
         Some((Ok::<_, io::Error>(accept(&listener).await), listener))
     });
@@ -39,16 +45,9 @@ pub(super) fn serve(
         .serve_with_incoming_shutdown(
             api.gate(Principal::LocalAdmin),
             connections,
-            stopping.clone().cancelled_owned(),
+            api.daemon.stopping.clone().cancelled_owned(),
         );
-    let stopping = stopping.clone();
-    tracker.spawn(async move {
-        // Open calls are dropped, because they could delay the stop of the daemon.
-        if let Some(Err(error)) = stopping.run_until_cancelled(server).await {
-            tracing::error!(%error, "the node's socket is closed");
-        }
-    });
-    Ok(())
+    server.await.map_err(io::Error::other)
 }
 
 pub(super) async fn accept(listener: &UnixListener) -> UnixStream {

@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::socket::sockopt::{PeerCredentials, SendTimeout};
@@ -49,8 +50,9 @@ impl InstanceLock {
             |source| NodeError::Io { action: "claim", path: "@swarm/daemon".into(), source };
         match bind(name) {
             Ok(claim) => {
-                let claim = tokio::spawn(accept(claim));
-                Ok(Self { _claim: Some(AbortOnDropHandle::new(claim)) })
+                let claim = Arc::new(claim);
+                let claim = swarm_supervisor::spawn("instance lock", move || accept(claim.clone()));
+                Ok(Self { _claim: Some(claim) })
             }
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => match holder(name) {
                 Some(daemon) if daemon.uid() == 0 => Err(NodeError::Taken {
@@ -80,7 +82,7 @@ fn bind(name: &[u8]) -> io::Result<tokio::net::UnixListener> {
 
 /// Accepts and drops connections. Otherwise each refused daemon would leave a connection in the
 /// queue. With a full queue, the next daemon would not notice this one.
-async fn accept(claim: tokio::net::UnixListener) {
+async fn accept(claim: Arc<tokio::net::UnixListener>) {
     loop {
         if claim.accept().await.is_err() {
             sleep(PAUSE).await;

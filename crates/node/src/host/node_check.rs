@@ -61,6 +61,11 @@ async fn run(
     findings.extend(lacks);
     findings.extend(closed_port(&daemon.peer_port_error, peer_port::FIX));
     findings.extend(closed_port(&daemon.page_port_error, crate::api::page::FIX));
+    // The managers list these too, but not if the session is what fails.
+    findings.extend(swarm_agent::failed_parts().map(|fault| HostFinding {
+        what: fault.to_string(),
+        fix: fault.to_fault().advice.to_string(),
+    }));
     let mut warnings = Vec::new();
     if request.runs_trials && findings.is_empty() {
         for finding in run_trials(daemon).await {

@@ -19,13 +19,14 @@ use std::time::Instant;
 use swarm_crypto::Sealer;
 use swarm_crypto::tls::Connection;
 use swarm_manager::{Authority, Manager, manager_channel};
-use swarm_raft::{Dial, OpenError, Raft};
+use swarm_raft::{Dial, OpenError, Raft, StopReason};
 use swarm_types::text::with_causes;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::NodeError;
 use crate::daemon::Daemon;
+use crate::event::Event;
 use crate::identity::NodeIdentity;
 use crate::new_cluster::Content;
 use crate::node_config::{NodeConfig, Part};
@@ -155,20 +156,17 @@ impl ManagerParts {
         }
         address
     }
+}
 
-    /// Resolves with the reason when the store or the manager fails.
-    pub(crate) fn failure(&self) -> impl Future<Output = NodeError> + Send + use<> {
-        let raft = self.raft.clone();
-        let mut manager = self.server.failed();
-        async move {
-            let mut stopped = raft.stopped();
-            tokio::select! {
-                _ = stopped.wait_for(Option::is_some) => {}
-                _ = manager.wait_for(|failed| *failed) => {}
-            }
-            // The manager also fails when its store does, and only the store knows why.
-            let reason = stopped.borrow().clone();
-            reason.map_or(NodeError::Manager, NodeError::Stopped)
+/// Waits until the store fails. The manager stops with it.
+pub(crate) async fn failure(raft: Raft) -> Event {
+    let stopped = raft.stopped().wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    match stopped.unwrap_or(StopReason::ShutDown) {
+        reason @ (StopReason::State(_) | StopReason::Copy(_)) => Event::Failed(reason.into()),
+        reason => {
+            // Until the restart, this member must not keep the others from electing a leader.
+            raft.shutdown().await;
+            Event::Crashed(reason.into())
         }
     }
 }

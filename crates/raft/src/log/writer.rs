@@ -22,6 +22,7 @@ use std::time::Instant;
 use prost::Message;
 use sled::Batch;
 use swarm_disk::FreeSpace;
+use swarm_supervisor::panic_message;
 use tokio::sync::{mpsc, mpsc::error::TryRecvError, oneshot};
 
 use super::Shared;
@@ -30,7 +31,7 @@ use super::sled_store::{Fact, Put, SledStore};
 use super::wal::{PendingWrites, Wal};
 use crate::disk::{Disk, Step};
 use crate::error::{OpenError, StopReason};
-use crate::fault::{Fault, panic_message};
+use crate::fault::Fault;
 use crate::records::{Tag, put_log_id, put_vote, stored_entry};
 use crate::types::{LogEntry, LogFlushed, LogId, Vote};
 

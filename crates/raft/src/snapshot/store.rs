@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use swarm_crypto::seal::Sealer;
 use swarm_state::{Snapshot, State};
+use swarm_supervisor::panic_message;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,6 @@ use super::open_file::{Restored, SnapshotFile};
 use super::partial::PartialSnapshot;
 use crate::disk::{Disk, Step, parent};
 use crate::error::{OpenError, StopReason};
-use crate::fault::panic_message;
 use crate::log::manifest::SnapshotRef;
 use crate::log::{Log, Seal};
 use crate::records::{hex, snapshot_id};

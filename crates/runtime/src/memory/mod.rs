@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use swarm_types::TaskId;
 use swarm_types::host::total_memory;
 use swarm_types::object::host_facts::{MAX_FINDINGS, OomCause, OomKill};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 use tracing::{info, warn};
 
 use self::cgroup::MemoryCgroup;
@@ -59,7 +59,12 @@ impl Runtime {
             loop {
                 // A write of a lower limit blocks while the kernel reclaims pages.
                 let sample = spawn_blocking(move || (monitor.sample(&parent), (monitor, parent)));
-                let Ok((report, state)) = sample.await else { return };
+                let (report, state) = match sample.await.map_err(JoinError::try_into_panic) {
+                    Ok(sampled) => sampled,
+                    Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                    // The runtime shuts down.
+                    Err(Err(_)) => return,
+                };
                 (monitor, parent) = state;
                 reports.send_replace(report);
                 tokio::time::sleep(SAMPLE_INTERVAL).await;

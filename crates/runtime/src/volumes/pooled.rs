@@ -13,6 +13,7 @@ use std::{fs, io};
 use futures::future::BoxFuture;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use swarm_pool::{Pool, Pressure, Usage, subvolume};
+use swarm_supervisor::supervise;
 use swarm_types::fault::{CopyFault, Output};
 use swarm_types::object::pool::PoolReport;
 use tokio::time::timeout;
@@ -42,12 +43,12 @@ impl Runtime {
         let runtime = self.clone();
         Box::pin(async move {
             tokio::select! {
-                never = runtime.keep_pool_ready() => never,
-                never = runtime.keep_trash_emptied() => never,
-                never = runtime.keep_snapshots_expired() => never,
-                never = runtime.keep_history_thinned() => never,
-                never = runtime.keep_space_free() => never,
-                never = runtime.keep_holders_known() => never,
+                never = supervise("pool monitor", || runtime.keep_pool_ready()) => never,
+                never = supervise("volume trash", || runtime.keep_trash_emptied()) => never,
+                never = supervise("snapshot expiry", || runtime.keep_snapshots_expired()) => never,
+                never = supervise("history thinning", || runtime.keep_history_thinned()) => never,
+                never = supervise("free space guard", || runtime.keep_space_free()) => never,
+                never = supervise("pool usage survey", || runtime.keep_holders_known()) => never,
                 never = runtime.keep_tables_protected() => never,
             }
         })

@@ -13,6 +13,7 @@ use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::ValueEnum;
@@ -20,6 +21,7 @@ use ipnetwork::Ipv4Network;
 use serde::Deserialize;
 use swarm_net::Balancer;
 use swarm_node::{BuildSettings, ContainerPolicy, Node, Options, PageAddr, StopNotice};
+use swarm_supervisor::supervise;
 use swarm_types::host::total_memory;
 use swarm_types::image::ImageRef;
 use swarm_types::text::binary_size;
@@ -221,6 +223,12 @@ pub(crate) async fn run(args: Daemon, out: &mut Printer) -> anyhow::Result<()> {
         );
     }
 
+    swarm_supervisor::report_other_panics();
+    #[cfg(debug_assertions)]
+    let _panics = swarm_supervisor::spawn("panic injection", {
+        let dir = options.run_dir.clone();
+        move || swarm_supervisor::injection::follow(dir.clone())
+    });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
@@ -245,20 +253,19 @@ pub(crate) async fn run(args: Daemon, out: &mut Printer) -> anyhow::Result<()> {
         Some(address) => Some(metrics::Metrics::bind(address, &socket).await?),
         None => None,
     };
-    let supervisor = notify::Supervisor::from_environment();
-    supervisor.notify("READY=1");
+    let systemd = Arc::new(notify::ServiceManager::from_environment());
+    systemd.notify("READY=1");
+    // It also runs during the stop, which can take longer than the watchdog's limit.
+    systemd.feed_watchdog().context("start the thread for systemd's watchdog")?;
     let (outcome, notice) = tokio::select! {
         notice = signalled() => (Ok(()), notice),
         failure = node.failed() => (Err(failure), StopNotice::Daemon),
-        () = supervisor.ping_watchdog() => (Ok(()), StopNotice::Daemon),
-        () = metrics::serve(metrics.as_ref()) => (Ok(()), StopNotice::Daemon),
-        never = memory::purge_periodically() => match never {},
+        () = supervise("metrics server", || metrics::serve(metrics.as_ref())) => (Ok(()), StopNotice::Daemon),
+        never = supervise("memory release", memory::purge_periodically) => match never {},
     };
-    supervisor.notify("STOPPING=1");
+    systemd.notify("STOPPING=1");
     tokio::select! {
         () = node.stop(notice) => {}
-        // Stopping all tasks of a host can take longer than the watchdog's limit.
-        () = supervisor.ping_watchdog() => {}
         // A second signal stops the daemon at once. No accepted change is lost: all are on disk.
         _ = signalled() => tracing::warn!("stopped at once, on a second signal"),
     }

@@ -107,6 +107,10 @@ faults! {
         NoHairpin "hairpin_unavailable" { output: Output }
             => "containers cannot reach routes and host ports at their own node's addresses",
             "use a kernel with CONFIG_NF_TABLES_BRIDGE, or set net.bridge.bridge-nf-call-iptables to 0";
+        /// A background task of the daemon has panicked or failed. The fault ends 30 s after its last restart.
+        PartFailed "daemon_part_failed" { part: String, output: Output }
+            => format!("the daemon's {part} has failed, and is restarted"),
+            "see `journalctl --unit swarm` on that node";
         /// A folder with CDI files cannot be read.
         CdiFolder "cdi_folder_unreadable" { path: String, output: Output }
             => format!("CDI folder {path} is not used");
@@ -133,6 +137,7 @@ impl HostFault {
             | Self::NetworkOverlap { subnet: name, .. }
             | Self::FirewallDrops { chain: name, .. }
             | Self::UserChainBypassed { program: name }
+            | Self::PartFailed { part: name, .. }
             | Self::CdiFolder { path: name, .. }
             | Self::CdiFile { path: name, .. }
             | Self::CdiDevice { device: name, .. }

@@ -9,7 +9,7 @@
 #[must_use]
 pub fn floor(package: &str) -> Option<u8> {
     Some(match package {
-        "swarm-types" | "swarm-disk" | "swarm-http" => 0,
+        "swarm-types" | "swarm-disk" | "swarm-http" | "swarm-supervisor" => 0,
         "swarm-proto" | "swarm-sled" | "swarm-pool" | "swarm-transfer" | "swarm-log-writer"
         | "swarm-buildkit" => 1,
         "swarm-state" | "swarm-crypto" | "swarm-compose" | "swarm-template" | "swarm-audit" => 2,

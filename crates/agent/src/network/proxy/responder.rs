@@ -58,12 +58,12 @@ impl Responder {
             // A task of another node has no namespace here.
             if let Some(listener) = netns::listen(&netns::of_task(&self.run_dir, task), ADDRESS)? {
                 listener.set_nonblocking(true)?;
-                let responder = serve(
-                    TcpListener::from_std(listener)?,
-                    self.thumbprint.subscribe(),
-                    Arc::clone(&self.gaps),
-                );
-                let responder = AbortOnDropHandle::new(tokio::spawn(responder));
+                let listener = Arc::new(TcpListener::from_std(listener)?);
+                let thumbprint = self.thumbprint.subscribe();
+                let gaps = Arc::clone(&self.gaps);
+                let responder = swarm_supervisor::spawn("proxy responder", move || {
+                    serve(Arc::clone(&listener), thumbprint.clone(), Arc::clone(&gaps))
+                });
                 self.listeners.insert(task.clone(), responder);
             }
         }
@@ -75,7 +75,7 @@ impl Responder {
     }
 }
 
-async fn serve(listener: TcpListener, thumbprint: watch::Receiver<String>, gaps: Arc<Gaps>) {
+async fn serve(listener: Arc<TcpListener>, thumbprint: watch::Receiver<String>, gaps: Arc<Gaps>) {
     let answer = move |request: Request<_>| {
         let uri = request.uri().clone();
         let gaps = Arc::clone(&gaps);

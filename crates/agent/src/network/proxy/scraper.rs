@@ -79,8 +79,11 @@ impl Scrapers {
             // A task of another node has no namespace here.
             if netns.exists() {
                 self.tasks.entry(task.clone()).or_insert_with(|| {
-                    let reader = follow(netns, self.routes.subscribe(), self.feed.clone());
-                    AbortOnDropHandle::new(tokio::spawn(reader))
+                    let routes = self.routes.subscribe();
+                    let feed = self.feed.clone();
+                    swarm_supervisor::spawn("request counter", move || {
+                        follow(netns.clone(), routes.clone(), feed.clone())
+                    })
                 });
             }
         }

@@ -32,6 +32,7 @@ use futures::future::BoxFuture;
 use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
 use swarm_runtime::{NewVolume, Pool};
+use swarm_supervisor::supervise;
 use swarm_types::fault::JobFault;
 use swarm_types::history::HistoryPolicy;
 use swarm_types::object::volume_job::{ObsoleteCopy, VolumeJob};
@@ -174,12 +175,12 @@ impl NodeVolumes {
     /// Runs the listed jobs, also between two sessions. Dropping the future stops them.
     pub(crate) async fn run_jobs(&self) -> Infallible {
         tokio::select! {
-            never = self.follow_list() => never,
-            never = self.rename_copies() => never,
-            never = self.remove_obsolete_copies() => never,
-            never = self.sweep_staging() => never,
-            never = self.keep_history() => never,
-            never = self.stop_without_session() => never,
+            never = supervise("volume job list", || self.follow_list()) => never,
+            never = supervise("renaming of volume copies", || self.rename_copies()) => never,
+            never = supervise("removal of volume copies", || self.remove_obsolete_copies()) => never,
+            never = supervise("staging cleanup", || self.sweep_staging()) => never,
+            never = supervise("history schedule", || self.keep_history()) => never,
+            never = supervise("volume job guard", || self.stop_without_session()) => never,
         }
     }
 

@@ -141,7 +141,9 @@ impl Schedule {
                 sender.send_replace(group);
             } else {
                 let (sender, receiver) = watch::channel(group);
-                self.tasks.spawn(run(runtime.clone(), receiver));
+                let runtime = runtime.clone();
+                let start = move || run(runtime.clone(), receiver.clone());
+                self.tasks.spawn(swarm_supervisor::supervise("snapshot timer", start));
                 self.groups.insert(id, sender);
             }
         }

@@ -1,8 +1,5 @@
 //! Runs one job: selects the work for its kind of operation, and reports the end.
 
-use std::panic::AssertUnwindSafe;
-
-use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use swarm_proto::field;
 use swarm_proto::v1::report_volume_job_request::Report;
@@ -66,11 +63,8 @@ fn is_rehearsed(volume: &Volume) -> bool {
 async fn fail_on_panic<T>(
     work: impl Future<Output = Result<T, CopyFailure>>,
 ) -> Result<T, CopyFailure> {
-    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Err(CopyFailure::bug(&format!("the job panicked: {text}")))
-    })
+    let caught = swarm_supervisor::catch("volume job", work).await;
+    caught.unwrap_or_else(|text| Err(CopyFailure::bug(&format!("the job panicked: {text}"))))
 }
 
 impl Job {
