@@ -5,6 +5,7 @@
 //! waits for a condition and says what it last saw. Nothing here knows what the program should
 //! do: that is said by the tests.
 
+mod hardship;
 mod netns;
 mod node;
 mod ran;
@@ -16,6 +17,7 @@ mod view;
 mod wait;
 mod webhook;
 
+pub use hardship::Hardship;
 pub use netns::{Netns, switch, wire};
 pub use node::{Node, program, terms_led};
 pub use ran::Ran;

@@ -169,6 +169,8 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; ALL: {goes-back}mark; ALL: {goes-back}drop-rows db; ALL: {goes-back}{restore} --detach --at MARK STACK; {kill-daemon|kill-containerd|kill-all} {node}; heal",
     "WORK; ALL: {goes-back}swarm volume update --detach --label-add swarm.volume.standby=5s {volume}; ALL: {goes-back}mark; ALL: {goes-back}await-standby {volume}; power-off {spare-node}; ALL: {goes-back}interrupt=40000ms swarm volume failover --force {volume}; ALL: {goes-back}{restore} --force --at MARK STACK; heal",
     "WORK; ALL: {goes-back}{by-up}set db log={|true|true}; ALL: {goes-back}{by-up}{deploy} --detach; {kill-daemon|kill-containerd|kill-all} {node}; heal",
+    "WORK; {no-threads|no-descriptors|panic} {node}; heal",
+    "WORK; {no-threads|no-descriptors|panic} {spare-node}; WORK ONCE; heal",
     "WORK; shutdown {each-node}; heal",
     "WORK; kill-all {each-node}; heal",
     "swarm update --rebalance-on-return={true|false}; WORK; shutdown {spare-node}; WORK ONCE; heal",

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use netns_test::Cluster;
-use node_test::{DEADLINE, Ran};
+use node_test::{DEADLINE, Hardship, Ran, program};
+use rand::seq::IndexedRandom;
 
 use crate::hosts::{Hosts, gateway};
 use crate::registry::Registry;
@@ -19,7 +20,12 @@ fn succeeded(check: &'static str, ran: &Ran) -> Verdict {
 
 /// Begins a fault. It lasts until [`heal`].
 pub(crate) fn strike(hosts: &mut Hosts, fault: Fault, node: &str) {
+    // A daemon has one hardship at a time, and need not survive a later fault.
+    hosts.hardships.retain(|(other, ..)| other != node);
     let ran = match fault {
+        Fault::NoThreads | Fault::NoDescriptors | Fault::Panic => {
+            return burden(hosts, fault, node);
+        }
         Fault::KillDaemon => hosts.dev(&format!("kill {node}")),
         Fault::KillContainerd => hosts.dev(&format!("kill --containerd {node}")),
         Fault::KillAll => hosts.dev(&format!("kill --all {node}")),
@@ -41,10 +47,46 @@ pub(crate) fn strike(hosts: &mut Hosts, fault: Fault, node: &str) {
     hosts.faulty.insert(node.into());
 }
 
+/// The process id of the node's daemon, if it runs.
+fn daemon(hosts: &Hosts, node: &str) -> Option<u32> {
+    let record = fs::read_to_string(hosts.cluster.dir().join(node).join("daemon.pid")).ok()?;
+    let pid = record.split(' ').next()?.parse().ok()?;
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    (!status.contains("State:\tZ")).then_some(pid)
+}
+
+/// Begins a fault that the daemon must survive without a restart.
+fn burden(hosts: &mut Hosts, fault: Fault, node: &str) {
+    hosts.faulty.insert(node.into());
+    // An earlier fault may have killed it.
+    let Some(pid) = daemon(hosts, node) else { return };
+    let hardship = match fault {
+        Fault::NoThreads => Hardship::no_threads(pid),
+        Fault::NoDescriptors => Hardship::no_descriptors(pid),
+        // An optimized program has no way to inject a panic.
+        _ if program() != testkit::built("swarm") => return,
+        _ => {
+            let run_dir = hosts.cluster.dir().join(node).join("run");
+            let parts = Hardship::parts(&run_dir);
+            let part = parts.choose(&mut rand::rng()).unwrap();
+            println!("the {part} of {node} panics");
+            Hardship::panics(&run_dir, part)
+        }
+    };
+    // A step that follows at once must meet the fault's effects.
+    hardship.endure();
+    hosts.hardships.push((node.into(), pid, hardship));
+}
+
 /// Ends all faults, and waits until all nodes are ready.
 pub(crate) fn heal(hosts: &mut Hosts) -> Verdict {
     let _ = hosts.dev("heal").ok();
     hosts.registry.iter_mut().for_each(Registry::lift_limit);
+    for (node, pid, hardship) in std::mem::take(&mut hosts.hardships) {
+        if daemon(hosts, &node) != Some(pid) {
+            return Err(Violation::new("G6/daemon-exits", format!("{node} under {hardship:?}")));
+        }
+    }
     let faulty = std::mem::take(&mut hosts.faulty);
     for node in &faulty {
         hosts.returned.insert(hosts.addresses[node], Instant::now());

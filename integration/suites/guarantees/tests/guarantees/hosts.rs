@@ -15,7 +15,7 @@ use std::{env, fs};
 
 use netns_test::{Cluster, Disk, Repository};
 use nix::sched::{CloneFlags, unshare};
-use node_test::{Ran, program};
+use node_test::{Hardship, Ran, program};
 
 use crate::alerts::Webhook;
 use crate::images;
@@ -53,6 +53,8 @@ pub(crate) struct Hosts {
     pub(crate) disks: BTreeMap<String, Disk>,
     /// The nodes with a fault that `heal` has not ended yet.
     pub(crate) faulty: BTreeSet<String>,
+    /// The faults that daemons must survive, each with its node and the daemon's process id.
+    pub(crate) hardships: Vec<(String, u32, Hardship)>,
     /// The addresses of the nodes whose faults have ended. Replicas may move to them.
     pub(crate) returned: BTreeMap<IpAddr, Instant>,
     pub(crate) images: Vec<String>,
@@ -97,6 +99,7 @@ impl Hosts {
             addresses,
             disks,
             faulty,
+            hardships: Vec::new(),
             returned,
             images,
             deadline,

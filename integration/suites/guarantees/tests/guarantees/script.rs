@@ -97,15 +97,22 @@ pub(crate) enum Fault {
     KillDaemon,
     KillContainerd,
     KillAll,
+    NoThreads,
+    NoDescriptors,
+    /// One background task of the daemon panics whenever it runs.
+    Panic,
     Shutdown,
     Partition,
     Drain,
 }
 
-pub(crate) const FAULTS: [(&str, Fault); 6] = [
+pub(crate) const FAULTS: [(&str, Fault); 9] = [
     ("kill-daemon", Fault::KillDaemon),
     ("kill-containerd", Fault::KillContainerd),
     ("kill-all", Fault::KillAll),
+    ("no-threads", Fault::NoThreads),
+    ("no-descriptors", Fault::NoDescriptors),
+    ("panic", Fault::Panic),
     ("shutdown", Fault::Shutdown),
     ("partition", Fault::Partition),
     ("drain", Fault::Drain),

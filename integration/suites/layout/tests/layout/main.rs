@@ -5,6 +5,7 @@
 mod cycles;
 mod messages;
 mod style;
+mod tasks;
 mod terms;
 
 use std::collections::BTreeSet;

@@ -37,6 +37,8 @@ const ADAPTERS: &[(&str, &str)] = &[
     ("runtime/src/rpc.rs", "containerd"),
     ("runtime/src/stats/host.rs", "/proc/stat"),
     ("sled/src/lib.rs", "sled's errors"),
+    ("supervisor/src/injection.rs", "the orders of tests"),
+    ("swarm/src/cmd/daemon/notify.rs", "/proc/PID/status"),
     ("swarm/src/cmd/node/add/release.rs", "PEM"),
     ("swarm/src/cmd/node/add/ssh.rs", "sudo"),
     ("swarm/src/credentials.rs", "Docker's credential helpers"),
@@ -95,11 +97,11 @@ const VIEWS: [&str; 6] =
 /// Whether each constant has prose, by name.
 type Constants = BTreeMap<String, bool>;
 
-fn name(token: &TokenTree) -> String {
+pub(crate) fn name(token: &TokenTree) -> String {
     if let TokenTree::Ident(ident) = token { ident.to_string() } else { String::new() }
 }
 
-fn inner(token: &TokenTree) -> Vec<TokenTree> {
+pub(crate) fn inner(token: &TokenTree) -> Vec<TokenTree> {
     if let TokenTree::Group(group) = token {
         group.stream().into_iter().collect()
     } else {
@@ -126,7 +128,7 @@ fn has_prose(token: &TokenTree, constants: &Constants) -> bool {
 }
 
 /// The tokens of a file without its `#[cfg(test)]` items, and the names of such modules.
-fn without_tests(code: &str) -> (Vec<TokenTree>, Vec<String>) {
+pub(crate) fn without_tests(code: &str) -> (Vec<TokenTree>, Vec<String>) {
     let tokens: Vec<TokenTree> = code.parse::<TokenStream>().unwrap().into_iter().collect();
     let ends_item = |it: &TokenTree| is_punct(it, ';') || is_delimited(it, Delimiter::Brace);
     let mut kept = Vec::new();
@@ -245,7 +247,7 @@ fn violations(tokens: &[TokenTree], constants: &Constants) -> BTreeSet<usize> {
 }
 
 /// The product's code without its tests, by the path below `crates/`.
-fn product_code() -> BTreeMap<PathBuf, Vec<TokenTree>> {
+pub(crate) fn product_code() -> BTreeMap<PathBuf, Vec<TokenTree>> {
     let crates = root().join("crates");
     let mut files = Vec::new();
     rust_files(&crates, &mut files);

@@ -55,6 +55,7 @@ mod sidecars;
 mod storms;
 mod story;
 mod stuck;
+mod supervision;
 mod tasks;
 mod trials;
 mod upgrade;
