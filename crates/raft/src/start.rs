@@ -27,6 +27,7 @@ use crate::rpc::network::Network;
 use crate::rpc::peers::Peers;
 use crate::snapshot::{Compactor, Snapshots};
 use crate::state_machine::StateMachine;
+use crate::state_machine::clock::Clock;
 use crate::types::{Members, SnapshotMeta};
 
 impl Raft {
@@ -51,8 +52,14 @@ impl Raft {
         let limits = options.limits;
         let fault = store.fault.clone();
         let (snapshots, restored) = open_snapshots(store, log.clone(), &manifest).await?;
-        let state_machine =
-            StateMachine::new(restored, snapshots.clone(), limits.watch_backlog, fault.clone());
+        let clock = Clock::open(&options.dir);
+        let state_machine = StateMachine::new(
+            restored,
+            snapshots.clone(),
+            clock,
+            limits.watch_backlog,
+            fault.clone(),
+        );
         let publisher = state_machine.publisher();
         let state = publisher.clone();
         let transport = options.dial.open(Arc::new(move || state.snapshot()));
@@ -64,6 +71,7 @@ impl Raft {
             peers: peers.clone(),
             log: log.clone(),
             snapshots: snapshots.clone(),
+            publisher: publisher.clone(),
             heartbeat: options.heartbeat,
             lease: lease.clone(),
             fault: fault.clone(),

@@ -41,11 +41,6 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// The state that the lease follows, with the cluster's clock.
-    pub(crate) fn publisher(&self) -> &Publisher {
-        &self.publisher
-    }
-
     pub(crate) fn new(own: Duration, publisher: Arc<Publisher>) -> Self {
         Self { own, publisher, backoff: Arc::default() }
     }

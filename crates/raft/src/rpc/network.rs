@@ -6,6 +6,7 @@
 
 use std::future::{Future, ready};
 use std::iter;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -32,6 +33,7 @@ use crate::leadership::{HeartbeatMode, Leadership};
 use crate::log::Log;
 use crate::records::{RecordError, vote};
 use crate::snapshot::Snapshots;
+use crate::state_machine::publisher::Publisher;
 use crate::state_machine::{RaftSnapshot, SnapshotData};
 use crate::types::{Member, MemberId, SnapshotMeta, Types, Vote};
 
@@ -51,6 +53,7 @@ pub(crate) struct Network {
     pub(crate) peers: Peers,
     pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
+    pub(crate) publisher: Arc<Publisher>,
     pub(crate) heartbeat: Duration,
     pub(crate) lease: Lease,
     pub(crate) fault: Fault,
@@ -192,7 +195,7 @@ impl Client {
         }
         // Entries may travel for longer than a lease, so they do not prove a quorum.
         let has_quorum = is_heartbeat && self.network.leadership.borrow().is_leader();
-        let now = self.network.lease.publisher().clock().known();
+        let now = self.network.publisher.clock().known();
         let request = Request::from(Append { entries, has_quorum, lease, now });
         let time_limit = if is_heartbeat {
             // The next heartbeat waits for the end of this one. The lease outlasts two lost ones.
@@ -210,7 +213,7 @@ impl Client {
         match self.call(request, self.network.lease.get()).await? {
             Response::Vote(answer) => {
                 if let Some(now) = answer.now_ns {
-                    self.network.lease.publisher().clock().learn(ClusterTime(now));
+                    self.network.publisher.clock().learn(ClusterTime(now));
                 }
                 vote_result(answer).map_err(invalid)
             }

@@ -26,7 +26,7 @@ const TOLERANCE: Duration = Duration::from_secs(1);
 const LOGGED_STEP: u64 = 60;
 
 /// The cluster's clock on this member.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Clock {
     file: PathBuf,
     boot_id: Option<String>,

@@ -47,12 +47,12 @@ impl StateMachine {
     pub(crate) fn new(
         found: Option<(SnapshotMeta, State)>,
         snapshots: Snapshots,
+        clock: Clock,
         backlog: usize,
         fault: Fault,
     ) -> Self {
         let (meta, state) = found.unwrap_or_default();
-        let publisher =
-            Arc::new(Publisher::new(state.snapshot(), Clock::default(), backlog, fault.clone()));
+        let publisher = Arc::new(Publisher::new(state.snapshot(), clock, backlog, fault.clone()));
         let applied = meta.last_log_id;
         let membership = meta.last_membership;
         Self { state, applied, membership, snapshots, publisher, fault }

@@ -31,7 +31,8 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
         let seal = Seal { sealer: sealer(), store: [9; 16] };
         let disk = Disk::default();
         let snapshots = Snapshots::open(store.snapshots(), disk, seal, opened.log.clone(), None);
-        let state_machine = StateMachine::new(None, snapshots.unwrap().0, 16, store.fault);
+        let clock = crate::state_machine::clock::Clock::open(&store.dir);
+        let state_machine = StateMachine::new(None, snapshots.unwrap().0, clock, 16, store.fault);
         Ok((dir, opened.log, state_machine))
     }
 }
