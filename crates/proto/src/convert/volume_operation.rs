@@ -88,8 +88,7 @@ mirror!(BackupRecord { snapshot: same, is_partial: same, revision: maybe } as {
 mirror!(StandbyCopy { node: id, name: same, snapshot: same } as {
     taken_at_ns = taken_at: time,
     round_started_at_ns = round_started_at: time,
-    clock_ahead_ns = clock_ahead: span
-});
+} offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
 mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
 mirror!(OldCopy {
     generation: same,

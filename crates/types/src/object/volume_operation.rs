@@ -11,7 +11,7 @@ use super::volume_restore::Restore;
 use crate::fault::{OperationFault, OperationWarning};
 use crate::history::StackRevision;
 use crate::volume_policy::Retention;
-use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
+use crate::{ClockOffset, ClusterTime, CopyId, NodeId, OperationId, Timestamp};
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -348,7 +348,7 @@ pub struct StandbyCopy {
     /// The point in time that it captures, by the cluster's clock. Equal for all volumes of a group.
     pub taken_at: ClusterTime,
     /// How far the cluster's clock was ahead of the wall clock at that moment.
-    pub clock_ahead: Duration,
+    pub clock_ahead: ClockOffset,
 }
 
 impl StandbyCopy {

@@ -269,7 +269,7 @@ fn record(
                     snapshot: snapshot(),
                     round_started_at: started_at,
                     taken_at,
-                    clock_ahead: clock.ahead.lead(),
+                    clock_ahead: clock.ahead,
                 };
                 record_round(&mut activity, copy, is_idle, now);
                 obsolete::release(view, volume, &mut activity);
