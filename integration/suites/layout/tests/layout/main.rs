@@ -193,6 +193,7 @@ fn log_writer_depends_on_no_heavy_crate() {
 #[test]
 fn client_depends_on_no_crate_that_needs_linux() {
     let portable = [
+        "access",
         "buildkit",
         "client",
         "compose",
@@ -200,6 +201,7 @@ fn client_depends_on_no_crate_that_needs_linux() {
         "disk",
         "docker-json",
         "proto",
+        "state",
         "template",
         "types",
     ];
