@@ -25,6 +25,7 @@ fn ports(address: &str, port: u16) -> Vec<PortConfig> {
 
 fn rig() -> Rig {
     let mut rig = Rig::new(1);
+    rig.world.set_history_limit(5);
     rig.world.network(|it| it.ingress = true);
     rig
 }
