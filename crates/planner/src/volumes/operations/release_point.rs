@@ -21,6 +21,7 @@ use super::running::{Step, VolumeDecision};
 use super::start::{OperationRequest, check};
 use super::{migration_guard, point_repeat};
 use crate::facts::mounts::{Mounter, users_of};
+use crate::facts::stack::newest;
 use crate::plan::builder::{NO_SERVICE, PlanBuilder, UnmetDependency};
 use crate::volumes::group::{VolumeGroup, is_node_unreachable};
 
@@ -172,14 +173,11 @@ pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
         let covered = point.first..=point.last;
         let is_for_service =
             service.revisions.iter().any(|revision| covered.contains(&revision.index));
-        // The release hasn't started, and its failure says why.
-        let is_stopped = || {
-            view.services_in(&volume.stack).any(|other| {
-                other.current_revision().is_some_and(|it| covered.contains(&it.index))
-                    && migration_guard::refusal(view, other).is_some()
-            })
-        };
-        if is_for_service && !point.is_repeated() && !is_in_plan(warning) && !is_stopped() {
+        if is_for_service
+            && !point.is_repeated()
+            && !is_in_plan(warning)
+            && !is_stopped(view, &volume.stack, point)
+        {
             // Users with the viewer role see this text, and it can't be redacted later, so command output is left out.
             texts.push(warning.to_fault().without_output().with_advice());
         }
@@ -187,6 +185,17 @@ pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
     texts.sort();
     texts.dedup();
     texts
+}
+
+/// Whether the stack's release has stopped before its migration for lack of the `point`. Its failure says so.
+fn is_stopped(view: &Snapshot, stack: &str, point: &ReleasePoint) -> bool {
+    // A repeated deploy doesn't change the migration's spec again.
+    let is_deploy = newest(view, stack)
+        .is_some_and(|it| !it.is_rollback && it.meta.spec_version >= point.first);
+    view.services_in(stack).any(|service| {
+        let is_changed = service.current_revision().is_some_and(|it| it.index >= point.first);
+        (is_deploy || is_changed) && migration_guard::refusal(view, service).is_some()
+    })
 }
 
 /// Starts the restore point of the volume's stack if a release waits for it. Each waiting volume records the

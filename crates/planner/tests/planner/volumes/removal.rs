@@ -51,7 +51,9 @@ fn rejoined_host_gets_only_the_advice_to_adopt_its_copy() {
 
         let problems = rig.world.problems();
         let kinds = [ProblemKind::NodeDown, ProblemKind::VolumeUnavailable];
-        let outages = Vec::from_iter(problems.iter().filter(|it| kinds.contains(&it.kind)));
+        // An effect doesn't repeat the advice of its cause.
+        let outages = problems.iter().filter(|it| kinds.contains(&it.kind) && it.cause.is_none());
+        let outages = Vec::from_iter(outages);
         assert!(!outages.is_empty(), "{problems:#?}");
         for outage in outages {
             assert!(outage.advice.remedies()[0].action.contains(command), "{outage:#?}");
@@ -125,8 +127,12 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
     let restarted_empty: Setup = |rig, db| {
         rig.world.scale(db, 0);
         rig.run();
+        let mut old = rig.disks[&rig.nodes[0]]["pg"].clone();
+        old.name = "pg.stale-1".to_owned();
         rig.world.change(Change::ResetVolume(rig.id("pg")));
         rig.world.scale(db, 1);
+        rig.run();
+        rig.edit_disk(0, |disk| _ = disk.insert(old.name.clone(), old));
     };
     let home_down: Setup = |rig, _| rig.world.down(rig.nodes[0]);
     let returned: Setup = |rig, _| rejoin(rig);
