@@ -126,7 +126,7 @@ struct Settings {
     /// What containers without a service may do, such as those of `docker run` [default: full]
     #[arg(long, value_enum)]
     containers: Option<Containers>,
-    /// Image of BuildKit, which builds images on this node [default: moby/buildkit:v0.32.2]
+    /// Image of BuildKit, which builds images on this node [default: moby/buildkit:v0.35.2]
     #[arg(long, value_name = "IMAGE")]
     builder_image: Option<String>,
     /// Stop a builder after this time without a build [default: 10m]
