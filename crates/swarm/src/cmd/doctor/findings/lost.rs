@@ -42,13 +42,13 @@ pub(super) fn lost_majority(facts: &Facts) -> Option<Finding> {
 }
 
 /// Returns the result of the node's own checks. Adds a fault instead if the node does not answer, unless
-/// the managers list it as down.
+/// the managers list it as down. A node that is down but answers may know why, as when its session fails.
 pub(super) fn answer<'f>(of: &'f NodeFacts, facts: &Facts, add: Add<'_>) -> Option<&'f NodeCheck> {
     let id = of.node.as_ref().map(|node| node.id);
-    if facts.problems.iter().any(|it| it.kind == ProblemKind::NodeDown && it.node == id) {
-        return None;
-    }
-    if let Err(why) = &of.check {
+    let is_down = facts.problems.iter().any(|it| it.kind == ProblemKind::NodeDown && it.node == id);
+    if let Err(why) = &of.check
+        && !is_down
+    {
         let fix = "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it; \
                    if the daemon runs, check the network and firewalls between it and the managers";
         add(true, format!("the node did not check itself: {why}"), fix.into());
