@@ -45,7 +45,7 @@ fn create(node: &Node, name: &str, flags: &[&str]) {
 /// Waits until `doctor` names that fault, or no longer does.
 fn doctor(node: &Node, text: &str, is_named: bool) {
     until(&format!("doctor names `{text}`: {is_named}"), || match node.swarm(&["doctor"]) {
-        ran if ran.stdout.contains(text) == is_named && !ran.stdout.is_empty() => Ok(()),
+        ran if ran.stdout.contains(text) == is_named && ran.stderr.contains("checked") => Ok(()),
         ran => Err(ran.to_string()),
     });
 }
