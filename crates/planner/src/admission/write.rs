@@ -122,7 +122,7 @@ impl Write {
             write.data_warnings.extend(unrecorded_return_warning(cx.view, stored, earlier));
         }
         let status = UpdateStatus::new(UpdateState::RollbackStarted, cx.now);
-        let rollback = ServiceRollback::of(stored, status);
+        let rollback = ServiceRollback::of(cx.view, stored, status);
         write.changes = rollback.changes;
         write.data_warnings.extend(rollback.warnings);
         Ok(write)

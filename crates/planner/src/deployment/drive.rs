@@ -230,7 +230,7 @@ impl<'v> Step<'v> {
         }
         let restored = entry.before.as_ref().filter(|_| self.rolls_back()).map(|before| {
             let mut spec = before.clone();
-            keep_narrower(&mut spec, &service.spec);
+            keep_narrower(self.view, &mut spec, service);
             spec
         });
         let target_spec = if self.rolls_back() { &restored } else { &entry.spec };

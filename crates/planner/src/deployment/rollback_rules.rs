@@ -32,7 +32,7 @@ pub(super) fn keep_addresses(view: &Snapshot, earlier: &mut ServiceSpec) -> Vec<
     let present = service_of(view, stack, &earlier.annotations.name).or_else(|| {
         view.services_in(stack).find(|it| !published(&it.spec).is_disjoint(&published(earlier)))
     });
-    present.map(|it| keep_narrower(earlier, &it.spec)).unwrap_or_default()
+    present.map(|it| keep_narrower(view, earlier, it)).unwrap_or_default()
 }
 
 /// A pruned service that cannot return, because `service` has used its volume with another image.

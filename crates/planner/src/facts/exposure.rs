@@ -1,7 +1,12 @@
 //! Who can reach the published ports of a spec, and which of them a rollback must not open again.
 
+use swarm_state::Snapshot;
+use swarm_types::Service;
+use swarm_types::fault::{Filter, TaskFault};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::service::{PortConfig, Protocol, ServiceSpec};
+
+use super::known_image::is_surely_database;
 
 /// The clients of a published port, from few to many.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,12 +35,37 @@ fn is_same_port(one: &PortConfig, other: &PortConfig) -> bool {
 fn opens_database(spec: &ServiceSpec, port: &PortConfig) -> bool {
     let guessed = ImageMetadata { ports: vec![port.target], ..ImageMetadata::default() };
     let image = spec.image_metadata().unwrap_or(&guessed);
-    image.is_database() && port.protocol == Protocol::Tcp && reach(port) == Reach::Everyone
+    is_surely_database(image) && port.protocol == Protocol::Tcp && reach(port) == Reach::Everyone
+}
+
+/// Whether a task of the service has no node because of its host ports. A port with an address is one.
+fn lacks_host_port(view: &Snapshot, service: &Service) -> bool {
+    view.tasks_of_service(&service.id).any(|task| match task.status.fault {
+        Some(TaskFault::NoSuitableNode { mut refused }) => {
+            task.wanted() && refused.take(Filter::HostPort) > 0
+        }
+        _ => false,
+    })
 }
 
 /// Gives the `earlier` spec of a rollback the addresses of `present` that admit fewer clients. A database's
 /// port that `present` no longer publishes stays closed. Returns a warning for each such port.
-pub(crate) fn keep_narrower(earlier: &mut ServiceSpec, present: &ServiceSpec) -> Vec<String> {
+pub(crate) fn keep_narrower(
+    view: &Snapshot,
+    earlier: &mut ServiceSpec,
+    present: &Service,
+) -> Vec<String> {
+    // The address is what the release has failed on, and the rollback would fail on it too.
+    let has_database = earlier.endpoint.ports.iter().any(|it| opens_database(earlier, it));
+    if !has_database && lacks_host_port(view, present) {
+        return Vec::new();
+    }
+    let present = &present.spec;
+    // A release that has put another public port in its place didn't mean to close the database.
+    let has_moved = present.endpoint.ports.iter().any(|port| {
+        reach(port) == Reach::Everyone
+            && !earlier.endpoint.ports.iter().any(|it| is_same_port(it, port))
+    });
     let name = &earlier.annotations.name;
     let mut warnings = Vec::new();
     let mut ports = Vec::new();
@@ -55,7 +85,7 @@ pub(crate) fn keep_narrower(earlier: &mut ServiceSpec, present: &ServiceSpec) ->
                 ));
                 ports.push(bound);
             }
-            None if opens_database(earlier, port) => warnings.push(format!(
+            None if !has_moved && opens_database(earlier, port) => warnings.push(format!(
                 "database {name} keeps port {label} closed: only a deploy publishes it again"
             )),
             _ => ports.push(port.clone()),

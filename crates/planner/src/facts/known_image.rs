@@ -45,6 +45,17 @@ pub(crate) fn may_declare(
         .any(|task| task.image_metadata().is_some_and(|reported| lists(reported, path)))
 }
 
+/// As [`ImageMetadata::is_database`], for guards that would block an application's way back. Many applications
+/// expose Prometheus' port for their own metrics, so it counts only alone, and with a `VOLUME`.
+pub(crate) fn is_surely_database(image: &ImageMetadata) -> bool {
+    const PROMETHEUS: u16 = 9090;
+    if image.ports == [PROMETHEUS] {
+        return !image.volumes.is_empty();
+    }
+    let ports = image.ports.iter().copied().filter(|port| *port != PROMETHEUS).collect();
+    ImageMetadata { ports, ..ImageMetadata::default() }.is_database()
+}
+
 /// Whether one of these mount targets is a [data path](ImageMetadata::is_data_path) of the image.
 pub(crate) fn has_data_path(image: &ImageMetadata, targets: &BTreeSet<String>) -> bool {
     targets.iter().any(|it| image.is_data_path(it))

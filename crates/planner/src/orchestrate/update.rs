@@ -375,7 +375,7 @@ fn rollback(
     let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start(builder, desired));
     status.cause = Some(cause);
     // A trial shows whether the previous spec conflicts with what other services have taken since.
-    let trial = ServiceRollback::of(service, status.clone());
+    let trial = ServiceRollback::of(view, service, status.clone());
     let review = Effect::of(view, &trial.changes)
         .and_then(|effect| conflicts::review(&effect, &ConflictPolicy::default()))
         .map_err(|refusal| refused(refusal.to_string()))?;
@@ -384,7 +384,7 @@ fn rollback(
     }
     status.warnings = review.conflicts_as_warnings();
     status.warnings.extend(trial.warnings);
-    Ok(ServiceRollback::of(service, status).changes)
+    Ok(ServiceRollback::of(view, service, status).changes)
 }
 
 /// Why an update stops at a task.

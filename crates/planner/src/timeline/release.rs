@@ -239,8 +239,13 @@ impl Timeline {
         let of_same_revision = self.states.iter().filter(|state| {
             state.kind == point.kind && state.revision == point.revision && state.id != point.id
         });
+        // A point from after the next revision was written is a first attempt at this one.
+        let next = self
+            .deployment_of(point)
+            .and_then(|own| self.deployments.iter().find(|it| it.revision == own.revision + 1));
         let earlier = of_same_revision
             .filter(|state| state.until < point.from)
+            .filter(|state| next.is_none_or(|it| state.from < it.created_at))
             .max_by_key(|state| state.until)?;
         Some(format!(
             "a service was also changed {} before this restore point: to go back before that \

@@ -7,18 +7,19 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::image::{ImageRef, distinctive, program_name};
-use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::rollback_arguments;
 use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Service, ServiceId, ServiceKind, Task, TaskState};
+use swarm_types::{ClusterTime, Service, ServiceId, ServiceKind, Task, TaskState, Volume};
 
 use super::history::period;
 use super::images::{may_have_opened_data, refused_task};
 use super::program::may_hold_data;
 use super::writers::{Data, written};
-use crate::facts::known_image::{has_data_path, known_image};
+use crate::facts::known_image::{has_data_path, is_surely_database, known_image};
 use crate::facts::stack::revision_with_image;
 
 /// A tag with a longer number is a commit or a timestamp.
@@ -55,7 +56,11 @@ impl<'a> Downgrade<'a> {
             return found(data, &record.image, &record.writer);
         }
         for data in all {
-            let record = last_record(view, &data, name);
+            let volume = volume_of(view, &data);
+            if volume.is_some_and(|it| it.copy == CurrentCopy::Empty) {
+                continue;
+            }
+            let record = volume.and_then(|it| last_record(view, it, name));
             if let Some(record) = record
                 && is_older(view, wanted, &record.image, &record.writer)
                 && !has_left_files_alone(view, record, wanted)
@@ -64,7 +69,11 @@ impl<'a> Downgrade<'a> {
             }
             // Other storage has no records, and a node may not have reported the last start yet.
             for writer in writers(view, present, wanted, &data) {
-                let Some(image) = last_started(view, writer).map(image_of) else { continue };
+                let Some(task) = last_started(view, writer) else { continue };
+                if volume.and_then(replaced_at).is_some_and(|at| task.meta.created_at < at) {
+                    continue;
+                }
+                let image = image_of(task);
                 let is_recorded = record.is_some_and(|it| is_same_image(&it.image, image));
                 let writer = &writer.spec.annotations.name;
                 if !is_recorded && is_older(view, wanted, image, writer) {
@@ -102,10 +111,7 @@ impl<'a> Downgrade<'a> {
     }
 
     fn data_advice(&self) -> String {
-        let volume = match &self.data {
-            Data::Volume(name) => self.view.volume_by_name(name),
-            Data::Unmanaged(_) | Data::Path(_) => None,
-        };
+        let volume = volume_of(self.view, &self.data);
         let stack = self.wanted.annotations.stack();
         if !stack.is_empty() && volume.is_some_and(|it| period(self.view, it).is_some()) {
             let revision = revision_with_image(self.view, stack, self.wanted);
@@ -117,7 +123,11 @@ impl<'a> Downgrade<'a> {
         }
         let backup = volume.filter(|it| it.activity.last_backup.is_some());
         let restore = backup.map(|it| {
-            format!(", but `swarm volume restore --snapshot ID {}` restores a backup", it.name())
+            format!(
+                ": stop the service, restore a backup with `swarm volume restore --snapshot ID {}`, and \
+                 try again",
+                it.name()
+            )
         });
         format!(
             "It has no restore point for `stack rollback --data`{}.",
@@ -135,7 +145,7 @@ fn database_files(view: &Snapshot, present: Option<&Service>, spec: &ServiceSpec
     let id = present.map_or(ServiceId::MIN, |it| it.id);
     let tasks = [Some(&spec.task), present.map(|it| &it.spec.task)];
     let mut images = tasks.into_iter().flatten().filter_map(|task| known_image(view, id, task));
-    let Some(image) = images.find(|it| ImageMetadata::is_database(it)) else { return Vec::new() };
+    let Some(image) = images.find(|it| is_surely_database(it)) else { return Vec::new() };
     let mut writes = written(view, id, spec);
     writes.retain(|_, write| write.targets.iter().any(|target| may_hold_data(target)));
     // Beside a `VOLUME`, the other mounts have dumps or certificates.
@@ -145,12 +155,34 @@ fn database_files(view: &Snapshot, present: Option<&Service>, spec: &ServiceSpec
     writes.into_keys().collect()
 }
 
+fn volume_of<'v>(view: &'v Snapshot, data: &Data) -> Option<&'v Volume> {
+    match data {
+        Data::Volume(name) => view.volume_by_name(name).map(|it| &**it),
+        Data::Unmanaged(_) | Data::Path(_) => None,
+    }
+}
+
+/// When a restore or an import last replaced the volume's files.
+fn replaced_at(volume: &Volume) -> Option<ClusterTime> {
+    let kinds = [OperationKind::Restore, OperationKind::Import];
+    let outcomes = kinds.into_iter().filter_map(|kind| volume.activity.outcome(kind));
+    outcomes.filter(|it| it.fault.is_none()).map(|it| it.ended_at).max()
+}
+
 /// The volume's record of the service, or else that of its last writer. A record without an order came with
 /// the files from another volume, and says nothing about them.
-fn last_record<'v>(view: &'v Snapshot, data: &Data, service: &str) -> Option<&'v ImageRecord> {
-    let Data::Volume(name) = data else { return None };
-    let records = view.volume_by_name(name)?.images.iter();
-    let ordered = records.filter(|it| it.order != ImageOrder::default());
+fn last_record<'v>(
+    view: &'v Snapshot,
+    volume: &'v Volume,
+    service: &str,
+) -> Option<&'v ImageRecord> {
+    let node = volume.node.and_then(|id| view.node(&id));
+    let records = match node.and_then(|it| it.volume(volume.name())) {
+        // The managers still have the records of the replaced files. The node has those of the current ones.
+        Some(reported) if replaced_at(volume).is_some() => &reported.images,
+        _ => &volume.images,
+    };
+    let ordered = records.iter().filter(|it| it.order != ImageOrder::default());
     ordered.max_by_key(|it| (it.service == service, it.order))
 }
 

@@ -1,8 +1,8 @@
 //! A restore of the stack returns to the specs that belong to its data.
 
 use swarm_planner::{
-    AdmissionContext, ConflictPolicy, Rejection, RollbackTarget, StackRestorePlan,
-    StackRestoreRequest, admit_restore, start_stack, stop_stack,
+    AdmissionContext, ConflictPolicy, OperationRequest, Rejection, RollbackTarget,
+    StackRestorePlan, StackRestoreRequest, admit_restore, start_operation, start_stack, stop_stack,
 };
 use swarm_types::fault::OperationFault;
 use swarm_types::history::StackRevision;
@@ -164,6 +164,32 @@ fn database_returns_to_its_older_image_only_together_with_its_data() {
         assert_eq!(rig.plan_rollback(RollbackTarget::Previous).unwrap().changes, []);
         assert_eq!(release(&mut rig, &new), Completed);
         assert_eq!(rig.running()[2], new.services[2].spec.image());
+    }
+}
+
+#[test]
+fn older_database_starts_on_a_restored_volume_until_the_newer_one_has_run_on_it() {
+    for is_stopped in [true, false] {
+        let mut rig = Rig::with_disk();
+        let [old, new] = ["db:1", "db:2"]
+            .map(|tag| files(MODE, ["m:1-ends", "app:1", &rig.push(tag, &["/data"], &[5432])]));
+        assert_eq!(release(&mut rig, &old), Completed);
+        assert_eq!(release(&mut rig, &new), Completed);
+        if is_stopped {
+            rig.world.change_all(stop_stack(&rig.world.view(), "s").unwrap().changes);
+            work(&mut rig, 10);
+        }
+        let mut request = OperationRequest::new(rig.ids.draw(), OperationKind::Restore, "pg");
+        request.source = Some(history_source("pg"));
+        let started = start_operation(&rig.world.view(), &request, &mut rig.ids, rig.world.now);
+        rig.world.change_all(started.unwrap().changes);
+        work(&mut rig, 60);
+        assert_eq!(fault(&rig), None);
+
+        release(&mut rig, &old);
+
+        let expected = if is_stopped { &old } else { &new };
+        assert_eq!(rig.running()[2], expected.services[2].spec.image());
     }
 }
 

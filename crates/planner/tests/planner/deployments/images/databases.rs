@@ -122,13 +122,25 @@ fn database_keeps_its_newer_image_on_every_path_until_a_downgrade_is_allowed() {
 
 #[test]
 fn other_programs_return_to_their_older_images() {
-    for path in PATHS {
-        let mut it = upgraded("volume", ["db:16", "db:17"], 8080);
+    // Applications use the port of Prometheus for their metrics.
+    for (storage, port) in [("volume", 8080), ("undeclared", 9090)] {
+        for path in PATHS {
+            let mut it = upgraded(storage, ["db:16", "db:17"], port);
 
-        assert_eq!(attempt(&mut it, path), "", "{path}");
+            assert_eq!(attempt(&mut it, path), "", "{port} {path}");
 
-        assert!(running(&it.rig).ends_with("db:16"), "{path}");
+            assert!(running(&it.rig).ends_with("db:16"), "{port} {path}");
+        }
     }
+}
+
+#[test]
+fn prometheus_keeps_its_newer_image() {
+    let mut it = upgraded("volume", ["db:16", "db:17"], 9090);
+
+    assert!(attempt(&mut it, "stack rollback").contains(OVERRIDE));
+
+    assert!(running(&it.rig).ends_with("db:17"));
 }
 
 #[test]

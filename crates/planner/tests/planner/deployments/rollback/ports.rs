@@ -83,6 +83,33 @@ fn every_rollback_keeps_the_narrower_address_and_says_so() {
 }
 
 #[test]
+fn rollback_publishes_a_database_again_whose_port_was_mistyped() {
+    let mut rig = rig();
+    rig.deploy(&files("db", "db:1", "*", 5432));
+    rig.deploy(&files("db", "db:2", "*", 5433));
+
+    assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+
+    assert_eq!(rig.service("db").spec.endpoint.ports, ports("*", 5432));
+}
+
+#[test]
+fn release_that_fails_on_its_address_rolls_back_without_it() {
+    let mut rig = rig();
+    let [public, bound] = ["*", "127.0.0.1"].map(|address| {
+        let mut files = files("web", "web:1", address, 80);
+        files.services[0].spec.mode = ServiceMode::Replicated { replicas: 3 };
+        files
+    });
+    assert_eq!(rig.deploy(&public), Completed);
+
+    assert_eq!(rig.deploy(&bound), RolledBack);
+
+    assert_eq!(rig.running(), ["web:1"; 3]);
+    assert_eq!(rig.service("web").spec.endpoint.ports, ports("*", 80));
+}
+
+#[test]
 fn rollback_of_a_rename_keeps_the_narrower_address_and_a_deploy_widens_it() {
     let mut rig = rig();
     let open = files("cache", "cache:1", "*", 6379);
