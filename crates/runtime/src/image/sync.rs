@@ -15,7 +15,7 @@ use crate::rootfs::Layers;
 use crate::rpc::UNPACK_TIMEOUT;
 use crate::{Error, blocking};
 
-const SYNC: &str = "write a layer to disk";
+const ACTION: &str = "write a layer to disk";
 /// Concurrent calls of `fsync` share the flushes of the disk's cache.
 const THREADS: usize = 16;
 /// A disk writes about this many bytes in the time of one `fsync`.
@@ -24,7 +24,7 @@ const FSYNC_COST: u64 = 64 << 10;
 /// Returns once the files that were written to the snapshot with these mounts are on disk.
 pub(super) async fn layer(mounts: &[Mount]) -> Result<(), Error> {
     let Some(dir) = directory(mounts) else { return Ok(()) };
-    let late = Error::TimedOut { call: SYNC, waited: UNPACK_TIMEOUT };
+    let late = Error::TimedOut { call: ACTION, waited: UNPACK_TIMEOUT };
     tokio::time::timeout(UNPACK_TIMEOUT, sync_tree(dir)).await.unwrap_or(Err(late))
 }
 
@@ -38,11 +38,14 @@ fn directory(mounts: &[Mount]) -> Option<PathBuf> {
 }
 
 async fn sync_tree(dir: PathBuf) -> Result<(), Error> {
-    let unsynced = blocking::run(SYNC, move |_| begin(&dir).map_err(Error::io(SYNC))).await?;
+    let unsynced = blocking::run(ACTION, move |_| begin(&dir).map_err(Error::io(ACTION))).await?;
     let batches = unsynced.chunks(unsynced.len().div_ceil(THREADS).max(1)).map(<[_]>::to_vec);
     let threads = batches.map(|batch| {
-        blocking::run(SYNC, move |_| {
-            batch.iter().try_for_each(|path| File::open(path)?.sync_all()).map_err(Error::io(SYNC))
+        blocking::run(ACTION, move |_| {
+            batch
+                .iter()
+                .try_for_each(|path| File::open(path)?.sync_all())
+                .map_err(Error::io(ACTION))
         })
     });
     try_join_all(threads).await.map(drop)
