@@ -159,7 +159,7 @@ fn check_downgrade(
     command: impl FnOnce(&Downgrade<'_>) -> String,
 ) -> Result<(), Rejection> {
     let Some(downgrade) = cx.policy.downgrade(cx.view, spec) else { return Ok(()) };
-    let why = downgrade.refusal(&command(&downgrade));
+    let why = downgrade.refusal(&format!("run `{}`", command(&downgrade)));
     Err(Rejection::conflict(SpecConflict::Downgrade { why }))
 }
 

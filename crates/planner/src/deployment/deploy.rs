@@ -75,7 +75,7 @@ impl<'v> DeployDraft<'v> {
         for file in &stack.services {
             let candidate = Candidate::of(&release, &with_objects, file)?;
             match policy.downgrade(view, &candidate.spec) {
-                Some(downgrade) => candidate.hold_back(&mut release, &downgrade, options)?,
+                Some(downgrade) => candidate.hold_back(&mut release, &downgrade)?,
                 None => candidates.push(candidate),
             }
         }
@@ -368,20 +368,15 @@ impl<'a> Candidate<'a> {
         &self,
         release: &mut Release<'_>,
         downgrade: &Downgrade<'_>,
-        options: &DeployOptions,
     ) -> Result<(), DeployError> {
         let name = &self.spec.annotations.name;
-        // Only `swarm up` starts ended services again.
-        let command = if options.run_ended {
-            "swarm up --allow-downgrade".to_owned()
-        } else {
-            format!("swarm stack deploy --allow-downgrade -c FILE {}", release.stack)
-        };
+        // Only the user knows the files and options of the command.
+        let action = "deploy again with --allow-downgrade";
         let Some(present) = self.present else {
-            let reason = SpecConflict::Downgrade { why: downgrade.refusal(&command) };
+            let reason = SpecConflict::Downgrade { why: downgrade.refusal(action) };
             return Err(DeployError::conflict(format!("service {name}"), reason));
         };
-        release.hold_back(name, downgrade, &command);
+        release.hold_back(name, downgrade, action);
         if present.is_stopped() {
             release.changes.push(Change::SetRunState(present.id, RunState::Starting));
         }

@@ -86,10 +86,10 @@ impl<'v> Release<'v> {
         }
     }
 
-    /// Leaves a database as it is, and tells the user. `command` would start the older image.
-    pub(super) fn hold_back(&mut self, name: &str, downgrade: &Downgrade<'_>, command: &str) {
+    /// Leaves a database as it is, and tells the user. `action` would start the older image.
+    pub(super) fn hold_back(&mut self, name: &str, downgrade: &Downgrade<'_>, action: &str) {
         let mut object = PlannedObject::new("service", name, DeployAction::Keep);
-        object.held_back = downgrade.refusal(command);
+        object.held_back = downgrade.refusal(action);
         self.held_back.insert(name.to_owned(), object);
         self.objects.warnings.push(downgrade.warning());
     }

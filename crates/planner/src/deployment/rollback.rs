@@ -187,7 +187,7 @@ fn hold_back_databases(release: &mut Release<'_>, target: &mut Resolved) {
             let arguments = rollback_arguments(release.stack, Some(target.revision));
             format!("swarm stack rollback --allow-downgrade {arguments}")
         };
-        release.hold_back(name, &downgrade, &command);
+        release.hold_back(name, &downgrade, &format!("run `{command}`"));
         staying.extend([name.clone(), downgrade.writer.to_owned()]);
     }
     target.specs.retain(|name, _| !staying.contains(name));

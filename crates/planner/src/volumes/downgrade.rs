@@ -87,19 +87,22 @@ impl<'a> Downgrade<'a> {
     /// What is held back, for a plan.
     pub(crate) fn warning(&self) -> String {
         format!(
-            "database {} does not return to {}: {} may have changed since {} started",
-            self.wanted.annotations.name,
-            distinctive(self.wanted.image()),
-            self.data,
+            "database {} stays on {} with its current settings: check those that other services must \
+             match, such as a password",
+            self.writer,
             distinctive(self.newer)
         )
     }
 
-    /// The warning with both ways back. `command` repeats the request with `--allow-downgrade`.
-    pub(crate) fn refusal(&self, command: &str) -> String {
+    /// The reason, with both ways back. `action` says how to repeat the request with `--allow-downgrade`.
+    pub(crate) fn refusal(&self, action: &str) -> String {
         format!(
-            "{}. {} If the older image can read that data, run `{command}`",
-            self.warning(),
+            "database {} does not return to {}: {} may have changed since {} started. {} If the older \
+             image can read that data, {action}",
+            self.wanted.annotations.name,
+            distinctive(self.wanted.image()),
+            self.data,
+            distinctive(self.newer),
             self.data_advice()
         )
     }
