@@ -56,6 +56,11 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, requests: &RequestSeries) -> O
         if status == deployment.status {
             continue;
         }
+        // An earlier stage has decided on one of its services, so the state would refuse the step.
+        if expect.iter().any(|it| builder.sets_update_status(it.object)) {
+            wakes.push(now);
+            continue;
+        }
         let about = ObjectId::Deployment(deployment.id);
         let what = Expected::Decided(deployment.meta.decided_version);
         expect.push(Expect { object: about, what });

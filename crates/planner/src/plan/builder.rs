@@ -368,6 +368,14 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
+    /// True if this plan changes the update status of that object, which must then be a service.
+    pub(crate) fn sets_update_status(&self, object: ObjectId) -> bool {
+        let mut changes = self.groups.iter().flat_map(|group| &group.changes);
+        changes.any(
+            |it| matches!(it, Change::SetUpdateStatus(id, _) if ObjectId::Service(*id) == object),
+        )
+    }
+
     /// Draws the id of the next group. It shares a prefix with the first group's id, so the requests of a
     /// plan are neighbors in the state's index. An entry then copies a few of its leaves, not one for each
     /// group.
