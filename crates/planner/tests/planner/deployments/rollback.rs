@@ -59,7 +59,7 @@ fn rolling_back(seconds: u32) -> Rig {
     for version in ["old", "good", "bad"] {
         assert_eq!(rig.deploy(&release(version, &format!("worker:{version}"))), Completed);
     }
-    let plan = rig.plan_rollback(Previous).unwrap();
+    let plan = rig.plan_rollback(Previous).expect("it is admitted");
     rig.propose(&plan);
     rig.pass(seconds);
     rig

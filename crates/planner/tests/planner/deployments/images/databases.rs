@@ -65,7 +65,7 @@ fn allowed(rig: &mut Rig, submission: Submission) -> DeployPlan {
         binds: &rig.binds,
         now: rig.world.now,
     };
-    admit(cx, submission, &mut rig.ids).unwrap()
+    admit(cx, submission, &mut rig.ids).expect("it is admitted")
 }
 
 /// Carries the plan out. Returns why a database was held back, or the request was refused.

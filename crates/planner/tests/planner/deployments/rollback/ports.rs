@@ -37,7 +37,7 @@ fn release_and_return(rig: &mut Rig, path: &str, address: &str, port: u16) -> Ve
     if path == "failed update" {
         rig.update("cache", |spec| spec.clone_from(&release.services[0].spec));
         rig.pass(60);
-        return rig.service("cache").update_status().unwrap().warnings.clone();
+        return rig.service("cache").update_status().expect("it was updated").warnings.clone();
     }
     if path == "failed deploy" {
         assert_eq!(rig.deploy(&release), RolledBack);
@@ -46,8 +46,10 @@ fn release_and_return(rig: &mut Rig, path: &str, address: &str, port: u16) -> Ve
     assert_eq!(rig.deploy(&release), Completed);
     let cache = rig.service("cache");
     let plan = match path {
-        "stack" => rig.plan_rollback(RollbackTarget::Previous).unwrap(),
-        _ => rig.admit(Submission::RollBackService(cache.id, cache.meta.spec_version)).unwrap(),
+        "stack" => rig.plan_rollback(RollbackTarget::Previous).expect("it is admitted"),
+        _ => rig
+            .admit(Submission::RollBackService(cache.id, cache.meta.spec_version))
+            .expect("it is admitted"),
     };
     rig.propose(&plan);
     rig.pass(60);
