@@ -79,7 +79,7 @@ fn job_times_out_after_its_timeout_despite_steps_and_a_restart() {
     let rest = ["--job-timeout", "20s", "--network", "host", "--stop-grace-period", "0s"];
     let began = Instant::now();
     let _ = node.swarm(&[&job[..], &rest, &["busybox:test", "sleep", "100000"]].concat()).ok();
-    node.running("job", 1);
+    let _ = node.history_when("the run has a task", "job", |rows| !rows.is_empty());
 
     node.kill_daemon();
     node.set_clock(2 * TWO_HOURS);
