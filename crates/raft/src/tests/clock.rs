@@ -31,6 +31,9 @@ async fn followers_and_voters_pass_on_the_leaders_time() {
 
     get_ahead(cluster.raft(old));
     eventually("all follow", || (0..3).all(|it| is_ahead(cluster.raft(it)))).await;
+    cluster.read(rebooted).await;
+    // Otherwise the leader hands over to the voter when it shuts down.
+    cluster.isolate(&[old]);
     cluster.kill(rebooted).await;
     cluster.kill(old).await;
     std::fs::remove_file(cluster.dir(rebooted).join(FILE)).unwrap();

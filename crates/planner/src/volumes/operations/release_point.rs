@@ -173,7 +173,12 @@ pub(crate) fn warnings(view: &Snapshot, service: &Service) -> Vec<String> {
         let covered = point.first..=point.last;
         let is_for_service =
             service.revisions.iter().any(|revision| covered.contains(&revision.index));
-        if is_for_service
+        // A repeated deploy starts the migration without a new revision of it.
+        let is_waived = service.blocks_release()
+            && newest(view, &volume.stack).is_some_and(|it| {
+                it.waives_restore_point && covered.contains(&it.meta.spec_version)
+            });
+        if (is_for_service || is_waived)
             && !point.is_repeated()
             && !is_in_plan(warning)
             && !is_stopped(view, &volume.stack, point)

@@ -197,7 +197,7 @@ fn release_stops_before_its_migration_without_a_restore_point_unless_it_waives_t
 
                 assert_eq!(rig.finish(), Completed, "{mode:?} {end:?}");
                 assert_eq!(rig.started("ends"), ["ends:1", "ends:2"]);
-                assert!(warnings(&rig).contains("volume pg"));
+                assert!(warnings(&rig).contains("volume pg"), "{mode:?} {end:?}");
             }
         }
     }

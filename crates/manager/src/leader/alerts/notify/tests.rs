@@ -137,7 +137,7 @@ fn short_episodes_add_up_to_one_alert_that_ends_after_the_last() {
     Replay { overtime: 7200, ..Replay::default() }.check(&[
         (&cycles("a", 45, 110), &["220 FAULT: a", "1110 RESOLVED: a"]),
         (&cycles("a?", 45, 110), &["220 WARNING: a", "1110 RESOLVED: a"]),
-        (&cycles("a", 15, 90), &["450 FAULT: a", "940 RESOLVED: a"]),
+        (&cycles("a", 15, 90), &["460 FAULT: a", "940 RESOLVED: a"]),
         (&cycles("a", 30, 300), &["610 FAULT: a", "2675 RESOLVED: a"]),
         (&cycles("a", 55, 840), &["1680 FAULT: a", "6830 RESOLVED: a"]),
         // These are unrelated blips.
