@@ -32,15 +32,14 @@ async fn followers_and_voters_pass_on_the_leaders_time() {
     get_ahead(cluster.raft(old));
     eventually("all follow", || (0..3).all(|it| is_ahead(cluster.raft(it)))).await;
     cluster.read(rebooted).await;
-    // Otherwise the leader hands over to the voter when it shuts down.
+    // The voter would replace a leader that refuses connections, also without its timer.
     cluster.isolate(&[old]);
     cluster.kill(rebooted).await;
-    cluster.kill(old).await;
     std::fs::remove_file(cluster.dir(rebooted).join(FILE)).unwrap();
     cluster.start(rebooted).await;
     cluster.put(rebooted, "later", b"").await;
 
-    assert_eq!(cluster.leader().await, rebooted);
+    assert_eq!(cluster.leader_among(&[rebooted, voter]).await, rebooted);
     assert!(cluster.raft(rebooted).snapshot().clock_ahead().lead() > HOUR);
     cluster.end().await;
 }

@@ -11,7 +11,7 @@ use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{Service, Volume};
 
-use super::release_point::{at_risk, is_pending};
+use super::release_point::{at_risk, is_pending, resumed_in};
 use crate::facts::mounts::users_of;
 use crate::facts::stack::newest;
 use crate::plan::builder::{NO_SERVICE, UnmetDependency};
@@ -112,7 +112,8 @@ pub(super) fn hold(view: &Snapshot, service: &Service) -> Option<UnmetDependency
         });
     }
     let deployment = newest(view, service.spec.annotations.stack())?;
-    let is_changed = service.meta.spec_version == deployment.meta.spec_version;
+    let is_changed = service.meta.spec_version == deployment.meta.spec_version
+        || resumed_in(view, service).is_some();
     if !is_changed || deployment.is_rollback || deployment.status.state != DeploymentState::Running
     {
         return None;

@@ -12,6 +12,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault, OperationWarning, TaskFault};
 use swarm_types::history::StackRevision;
 use swarm_types::notice::{Notice, Notices};
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::volume_operation::{Operation, OperationKind, ReleasePoint};
 use swarm_types::{ClusterTime, Service, Volume, VolumeId};
@@ -110,7 +111,7 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
     // A migration that an earlier release has left unstarted waits for the restore points of later ones too.
     let changed_in = match migration_guard::unstarted_run(view, service) {
         Some(_) => u64::MAX,
-        None => service.current_revision()?.index,
+        None => resumed_in(view, service).unwrap_or(service.current_revision()?.index),
     };
     let Some(volume) = at_risk(view, service).find(|it| holds_back(view, it, changed_in)) else {
         return migration_guard::hold(view, service);
@@ -123,6 +124,15 @@ pub(crate) fn awaited(view: &Snapshot, service: &Service) -> Option<UnmetDepende
         operation: operation.to_owned(),
     };
     Some(UnmetDependency { service: NO_SERVICE.to_owned(), fault, is_of_release: false })
+}
+
+/// The log entry of the running deploy that continues an earlier update of the service, as after a pause.
+pub(super) fn resumed_in(view: &Snapshot, service: &Service) -> Option<u64> {
+    let deployment = newest(view, service.spec.annotations.stack())?;
+    let index = deployment.meta.spec_version;
+    let is_running = deployment.status.state == DeploymentState::Running && !deployment.is_rollback;
+    let is_earlier = service.current_revision()?.index < index;
+    (is_running && is_earlier && service.is_updating()).then_some(index)
 }
 
 /// Whether the change in the log entry `changed_in` waits for a restore point of the volume.
