@@ -10,7 +10,10 @@ use crate::testing::many::Many;
 async fn call_create(control: &Control, id: RequestId) -> Result<(), Status> {
     let request_id = field::put_id(id);
     let create = v1::CreateServiceRequest { request_id, ..testing::create(spec("web", 1)) };
-    Api::create_service(control, Request::new(create)).await.map(drop)
+    let mut request = Request::new(create);
+    // An older client's write begins with a read, which a lagging manager cannot answer.
+    swarm_proto::version::Version::own().write(request.metadata_mut().as_mut());
+    Api::create_service(control, request).await.map(drop)
 }
 
 /// A request to deploy the stack `shop`, with one service.
