@@ -444,7 +444,13 @@ mod tests {
 
     #[test]
     fn printed_rollbacks_name_their_revision() {
-        for state in [DeploymentState::Failed, DeploymentState::NotRolledBack] {
+        for (state, command) in [
+            (DeploymentState::Failed, "`swarm stack rollback --revision 5 shop`"),
+            (
+                DeploymentState::NotRolledBack,
+                "`swarm stack rollback --allow-downgrade --revision 5 shop`",
+            ),
+        ] {
             let mut failed = deployment(state, Vec::new());
             failed.undo_revision = Some(5);
             failed.data_undo_revision = Some(7);
@@ -456,7 +462,7 @@ mod tests {
                 lines[0].ends_with("`swarm stack rollback --data --revision 7 shop`"),
                 "{lines:?}"
             );
-            assert!(lines[1].ends_with("`swarm stack rollback --revision 5 shop`"), "{lines:?}");
+            assert!(lines[1].ends_with(command), "{lines:?}");
         }
     }
 

@@ -156,7 +156,9 @@ mod tests {
     fn password_that_is_no_template_is_not_quoted() {
         for (field, refused) in each("a{{$hunter2}}") {
             let text = refused.unwrap_or_else(|| panic!("{field} is taken"));
-            assert!(text.contains(field) && !text.contains("hunter2"), "{text}");
+            assert!(text.contains(field), "{text}");
+            // Viewers see the host name too.
+            assert_eq!(text.contains("hunter2"), field == "Hostname", "{text}");
         }
     }
 

@@ -311,11 +311,11 @@ pub(super) fn adoption(view: &Snapshot, volume: &Volume) -> Option<Remedy> {
         hostname(node) == host && view.cluster().is_some_and(|it| it.is_former_node(node))
     };
     let mut nodes = view.tasks_mounting(name).map(|task| view.node(&task.node?));
-    let force =
+    let force_flag =
         if nodes.all(|node| node.is_some_and(|it| has_stopped(it))) { "" } else { " --force" };
     Some(Remedy::harmless(format!(
         "if {host} is the host that had volume {name}, let an admin use its copy with `swarm volume \
-         adopt{force} {name} {host}`"
+         adopt{force_flag} {name} {host}`"
     )))
 }
 
