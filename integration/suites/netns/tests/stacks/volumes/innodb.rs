@@ -39,6 +39,6 @@ fn tables_are_synchronous_when_new_and_after_a_failover_until_they_leave_the_poo
         rig.is_synchronous(other, "app/second.ibd").then_some(()).ok_or_else(String::new)
     });
 
-    rig.run("volume update --label-rm swarm.volume.standby pg");
+    rig.run("volume update --yes --label-rm swarm.volume.standby pg");
     assert!(!rig.is_synchronous(other, "app/first.ibd"));
 }
