@@ -1,7 +1,7 @@
 //! Keeps the daemon's background tasks running.
 //!
 //! A [`Part`] is a task that outlives a single request. If it panics or returns an error, it starts again after
-//! a growing pause, and [`failures`] lists it until it is well. No part ever ends the process: that would lock a
+//! a growing pause, and [`failures()`] lists it until it is well. No part ever ends the process: that would lock a
 //! manager under autolock, and a bug that all managers share would then cost the quorum.
 //!
 //! Start a part with [`spawn`] or [`spawn_until`], or await [`supervise`] inside another task. A part that
