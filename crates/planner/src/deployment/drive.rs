@@ -233,7 +233,8 @@ impl<'v> Step<'v> {
         if service.is_stopped() && !self.is_any_rollback() {
             return Some(RolloutFault::ServiceStopped);
         }
-        let restored = entry.before.as_ref().filter(|_| self.rolls_back()).map(|before| {
+        let before = if self.rolls_back() { entry.before.as_ref() } else { None };
+        let restored = before.map(|before| {
             let mut spec = before.clone();
             keep_narrower(self.view, &mut spec, service);
             spec

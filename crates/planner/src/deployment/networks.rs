@@ -67,7 +67,7 @@ fn keeps_subnets(present: &Network, wanted: &[IpamConfig]) -> bool {
         present.ipam.iter().any(|allocated| {
             // A gateway that an earlier file has named is not the default.
             let is_named = declared.iter().any(|it| it.gateway == allocated.gateway);
-            let default = allocated.gateway.filter(|_| !is_named);
+            let default = if is_named { None } else { allocated.gateway };
             *allocated == IpamConfig { gateway: config.gateway.or(default), ..config.clone() }
         })
     };

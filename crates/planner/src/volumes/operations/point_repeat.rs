@@ -42,9 +42,10 @@ pub(super) fn is_due(volume: &Volume) -> bool {
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
-    let Some(cause) = first_warning(volume).filter(|_| is_due(volume)) else {
+    if !is_due(volume) {
         return Step::Wait(None);
-    };
+    }
+    let Some(cause) = first_warning(volume) else { return Step::Wait(None) };
     let attempt = |it: &Volume| it.activity.outcome(OperationKind::Snapshot).map(|it| it.id);
     let volumes = view.volumes().map(|it| &**it).filter(|it| attempt(it) == attempt(volume));
     let volumes = Vec::from_iter(volumes);
