@@ -35,6 +35,7 @@ mod spare_images;
 mod standalone;
 mod store;
 mod task;
+mod tenure;
 mod volumes;
 mod worker;
 
@@ -276,6 +277,9 @@ impl Agent {
         );
         let held_ports = networks.held_ports();
         let requests = networks.request_feed();
+        if let Some(containers) = &containers {
+            containers.answer_for(store.tasks.clone());
+        }
         let containers = containers.map(|it| Arc::new(it) as Arc<dyn Standalone>);
         let identity = description::Identity {
             hostname,

@@ -158,6 +158,16 @@ pub enum Error {
         /// Such as `volume shop_pg` or `/srv/pg`.
         storage: String,
     },
+    /// Another database server has the volume or host path.
+    #[error("{storage} belongs to the database server {container}")]
+    SecondServer {
+        /// The id of that server's container.
+        id: String,
+        /// Its human-readable name.
+        container: String,
+        /// As in [`Self::StorageInUse`].
+        storage: String,
+    },
     /// A volume cannot be created, mounted or filled as requested.
     #[error("volume {name}: {why}")]
     BadVolume {

@@ -75,10 +75,10 @@ pub use attach::{Attached, ContainerInput};
 pub use cdi::CdiDevices;
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
-    ContainerState, DeniedMount, DeniedSource, Device, DeviceValue, Exit, File, FileArchive,
-    FileChange, FileStat, GivesUp, HiddenFiles, IpcPeer, Log, Mount, Network, Privileges,
-    Propagation, Resources, SeLinuxContext, Seccomp, SharedNetwork, Status, TmpfsOptions, Ulimit,
-    Unpacking,
+    ContainerState, DeniedMount, DeniedSource, Device, DeviceValue, Earlier, Exit, File,
+    FileArchive, FileChange, FileStat, GivesUp, HiddenFiles, IpcPeer, Log, Mount, Network, Owners,
+    Privileges, Propagation, Resources, SeLinuxContext, Seccomp, SharedNetwork, Status, Tenure,
+    TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use events::{Event, Events};

@@ -45,6 +45,8 @@ pub struct Runtime {
     pub(crate) stopping: Arc<Locks<()>>,
     /// The storage to which each container writes.
     pub(crate) claims: Arc<tokio::sync::Mutex<crate::container::Claims>>,
+    /// Answers for the database servers that are down.
+    pub(crate) owners: watch::Sender<Option<Arc<dyn crate::Owners>>>,
     pub(crate) images: Shared,
     pub(crate) clients: Clients,
     /// Locks for changing a volume or creating a container with it, by name.
@@ -111,6 +113,7 @@ impl Runtime {
                 starting: Arc::default(),
                 stopping: Arc::default(),
                 claims: Arc::default(),
+                owners: watch::Sender::default(),
                 images,
                 clients: Clients::default(),
                 volumes: Arc::default(),

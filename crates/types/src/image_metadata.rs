@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::Task;
+use crate::database::is_database_port;
 use crate::route::exposed_tcp_ports;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::clean_target;
@@ -19,34 +20,10 @@ use crate::spec::task::TaskRuntime;
 const MAX_VOLUME_BYTES: usize = 2048;
 /// Maximum number of `VOLUME` paths.
 const MAX_VOLUMES: usize = 32;
-/// Maximum number of exposed ports. An image can expose thousands.
+/// Maximum number of exposed ports. An image can expose thousands. Those of databases are kept first.
 const MAX_PORTS: usize = 8;
 /// Longest start period with which an image can postpone deadlines and alerts.
 const MAX_START_PERIOD: Duration = Duration::from_secs(24 * 3600);
-
-/// The ports that the images of well-known databases and brokers expose. Images that are built on them, such as
-/// `postgis/postgis`, inherit the port but not the name.
-const DATABASE_PORTS: [u16; 19] = [
-    1433,  // SQL Server
-    1521,  // Oracle
-    2181,  // ZooKeeper
-    2379,  // etcd
-    3306,  // MariaDB, MySQL
-    4222,  // NATS
-    5432,  // PostgreSQL
-    5672,  // RabbitMQ
-    5984,  // CouchDB
-    6379,  // Redis, Valkey
-    7687,  // Neo4j
-    8086,  // InfluxDB
-    8123,  // ClickHouse
-    9042,  // Cassandra
-    9090,  // Prometheus
-    9092,  // Kafka
-    9200,  // Elasticsearch, OpenSearch
-    26257, // CockroachDB
-    27017, // MongoDB
-];
 
 /// The parts of an image's configuration that plans depend on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -59,6 +36,8 @@ pub struct ImageMetadata {
     pub has_health_check: bool,
     /// The `--start-period` of that check.
     pub start_period: Duration,
+    /// It is built on a database's image, but its own command [is a tool](crate::database::is_tool).
+    pub is_tool: bool,
 }
 
 impl ImageMetadata {
@@ -79,21 +58,17 @@ impl ImageMetadata {
             bytes += path.len();
             bytes <= MAX_VOLUME_BYTES
         });
-        let ports = BTreeSet::from_iter(self.ports).into_iter().take(MAX_PORTS).collect();
+        let ranked = self.ports.iter().map(|port| (!is_database_port(*port), *port));
+        let kept = BTreeSet::from_iter(ranked).into_iter().take(MAX_PORTS);
+        let mut ports = Vec::from_iter(kept.map(|(_, port)| port));
+        ports.sort_unstable();
         let start_period = self.start_period.min(MAX_START_PERIOD);
         Self { volumes: volumes.collect(), ports, start_period, ..self }
     }
 
-    /// Whether it exposes the port of a well-known database or broker.
+    /// Whether a mount target is a `VOLUME` of the image, or is inside one.
     #[must_use]
-    pub fn is_database(&self) -> bool {
-        self.ports.iter().any(|port| DATABASE_PORTS.contains(port))
-    }
-
-    /// Whether a mount target is a `VOLUME` of the image, or is inside one. Databases declare their data that
-    /// way, and applications rarely declare their uploads.
-    #[must_use]
-    pub fn is_data_path(&self, target: &str) -> bool {
+    pub fn is_in_volume(&self, target: &str) -> bool {
         self.volumes.iter().any(|it| Path::new(target).starts_with(it))
     }
 

@@ -57,6 +57,7 @@ pub mod constraint;
 pub mod container_api;
 pub mod convergence;
 pub mod crash_loop;
+pub mod database;
 pub mod defaults;
 pub mod disruption;
 pub mod drill;

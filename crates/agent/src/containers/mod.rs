@@ -58,6 +58,7 @@ use self::owner::{Command, ContainerView, Live, Owner, Request, Stopping, Writte
 use self::peers::{Peer, Peers};
 use self::records::Records;
 pub use self::service::ContainerService;
+use self::writers::NodeOwners;
 use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;
@@ -290,6 +291,7 @@ impl Containers {
             Some((task.id, Peer::of(record, &task)))
         });
         let peers = watch::Sender::new(peers.collect());
+        executor.runtime.set_owners(Arc::new(NodeOwners { peers: peers.subscribe(), tasks: None }));
         let parts = Arc::new(Parts { executor, networks, files_of_tasks, records, peers });
         let all = Mutex::default();
         let reserved = Arc::default();

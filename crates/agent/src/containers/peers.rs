@@ -18,9 +18,9 @@ use swarm_types::{Task, TaskId};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::ContainerError;
 use super::connect::BRIDGE;
 use super::owner::Owner;
+use super::{ContainerError, restart};
 use crate::executor::Executor;
 
 /// How long a container waits for the daemon to take over those that it has links to.
@@ -36,6 +36,8 @@ pub(super) struct Peer {
     pub(super) template: Arc<Template>,
     /// Whether its record says that it runs.
     pub(super) is_started: bool,
+    /// Whether it will start again by itself if its process ends, or has ended.
+    pub(super) will_restart: bool,
     /// 0 unless its process is known to run.
     pub(super) pid: u32,
     /// Its address on `bridge` while it runs.
@@ -57,6 +59,7 @@ impl Peer {
         Self {
             template: Arc::clone(&task.template),
             is_started: matches!(record.phase(), Phase::Running | Phase::Paused),
+            will_restart: restart::is_expected(record),
             pid: 0,
             on_bridge: None,
             exposed_ports: record.settings.iter().flat_map(|it| it.exposed_ports.clone()).collect(),

@@ -34,6 +34,14 @@ pub(super) fn pause(record: &ContainerRecord, last: Duration) -> Option<Duration
     starts.then_some(pause)
 }
 
+/// Whether the container waits for a restart, or would get one after a crash.
+pub(super) fn is_expected(record: &ContainerRecord) -> bool {
+    let has_policy =
+        record.settings.as_ref().is_some_and(|it| it.restart() != RestartMode::Unspecified);
+    let is_active = matches!(record.phase(), Phase::Running | Phase::Paused | Phase::Restarting);
+    has_policy && is_active && !record.stopped
+}
+
 /// How long the last process ran; 0 if it didn't start.
 fn run_time(record: &ContainerRecord) -> Duration {
     Timestamp(record.finished_at_ns).since(Timestamp(record.started_at_ns))

@@ -346,6 +346,7 @@ fn refused(error: ContainerError) -> Status {
             | ExecError::Refused(TaskFault::BindSourceMissing { .. }) => {
                 Status::invalid_argument(text)
             }
+            ExecError::Refused(TaskFault::SecondServer { .. }) => Status::failed_precondition(text),
             ExecError::Unsupported { .. } => Status::unimplemented(text),
             _ => match failure.fault() {
                 TaskFault::CommandNotFound { .. } => {

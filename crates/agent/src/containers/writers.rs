@@ -1,19 +1,25 @@
 //! Containers that write to a volume of the cluster. They pass no admission, so their node warns the
-//! user and reports them to the managers.
+//! user and reports them to the managers. A database server among them obeys the same rule as that of a task.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
 
 use swarm_proto::v1::local_container::Phase;
-use swarm_runtime::Status;
+use swarm_runtime::{Earlier, Owners, Status, Tenure};
 use swarm_types::labels::Kind;
 use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::{Task, TaskId};
+use tokio::sync::watch;
 
 use super::Containers;
+use super::peers::Peers;
 use crate::standalone::Standalone;
+use crate::store::LocalTasks;
+use crate::tenure;
 
 impl Standalone for Containers {
     fn has(&self, id: TaskId) -> bool {
@@ -38,7 +44,39 @@ impl Standalone for Containers {
     }
 }
 
+/// Tells the runtime which servers keep their data while they are down.
+#[derive(Debug)]
+pub(super) struct NodeOwners {
+    pub(super) peers: watch::Receiver<Peers>,
+    /// `None` until an agent has loaded them.
+    pub(super) tasks: Option<LocalTasks>,
+}
+
+impl Owners for NodeOwners {
+    fn tenure(&self, earlier: Earlier<'_>) -> Tenure {
+        let Ok(id) = earlier.container.parse() else { return Tenure::Released };
+        if let Some(peer) = self.peers.borrow().get(&id) {
+            return if peer.will_restart { Tenure::Kept } else { Tenure::Released };
+        }
+        // After a reboot, plain containers start before the agent does.
+        let Some(tasks) = &self.tasks else { return Tenure::Kept };
+        let tasks = tasks.subscribe();
+        let tasks = tasks.borrow();
+        let Some(local) = tasks.get(&id) else { return Tenure::Released };
+        let newcomer = earlier.newcomer.parse().ok().and_then(|id| tasks.get(&id));
+        let newcomer = newcomer.map(|it| &it.task);
+        tenure::of_task(&tasks, &local.task, earlier.target, newcomer, Instant::now())
+    }
+}
+
 impl Containers {
+    /// From now on, the runtime also learns which of these tasks keep their data.
+    pub(crate) fn answer_for(&self, tasks: LocalTasks) {
+        let parts = &self.0.parts;
+        let owners = NodeOwners { peers: parts.peers.subscribe(), tasks: Some(tasks) };
+        parts.executor.runtime.set_owners(Arc::new(owners));
+    }
+
     /// A warning for each `single` volume in use to which a new container may write.
     pub(super) async fn second_writer_warnings(&self, spec: &ContainerSpec) -> Vec<String> {
         let mut warnings = Vec::new();

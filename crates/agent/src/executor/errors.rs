@@ -15,6 +15,10 @@ pub(crate) fn read(verb: &'static str, error: Error) -> ExecError {
         Error::StorageInUse { container, storage } => {
             ExecError::Waits(TaskFault::AwaitsWriter { container, data: storage })
         }
+        Error::SecondServer { id, container, storage } => {
+            let first = id.parse().ok();
+            ExecError::Refused(TaskFault::SecondServer { container, first, data: storage })
+        }
         error => ExecError::Failed { verb, source: Box::new(error) },
     }
 }

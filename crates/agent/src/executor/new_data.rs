@@ -68,14 +68,14 @@ impl Containerd {
         }
     }
 
-    /// A test database with a tmpfs at its image's `VOLUME` is new at each start.
+    /// A test database with a tmpfs at its data path is new at each start.
     async fn may_keep_data_in_memory(&self, task: &Task) -> bool {
         let Some(spec) = task.spec().container() else { return false };
         let Ok(image) = self.runtime.image_config_of(task.id.as_str()).await else { return true };
-        let volumes = image.metadata().volumes;
+        let image = image.metadata();
         spec.mounts.iter().filter(|it| it.kind == MountKind::Tmpfs).any(|mount| {
-            let target = Path::new(&mount.target);
-            volumes.iter().any(|it| target.starts_with(it) || Path::new(it).starts_with(target))
+            let is_parent = image.volumes.iter().any(|it| Path::new(it).starts_with(&mount.target));
+            is_parent || image.is_data_path(&mount.target)
         })
     }
 

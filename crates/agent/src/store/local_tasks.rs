@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use swarm_proto::{field, v1};
 use swarm_runtime::Events;
@@ -28,6 +29,8 @@ pub struct LocalTask {
     pub health: Option<LocalHealth>,
     /// Earlier tasks of the same slot on this node.
     pub earlier: Attempts,
+    /// When this daemon learned its desired state.
+    pub ordered_at: Instant,
 }
 
 /// How the tasks of one slot ended on this node.
@@ -219,7 +222,9 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
             }
             let health = known.and_then(|known| known.health.clone());
             let earlier = known.map_or_else(|| earlier(tasks, &task), |known| known.earlier);
-            tasks.insert(*id, LocalTask { task, is_leaving: false, health, earlier });
+            let unchanged = known.filter(|known| known.task.desired == task.desired);
+            let ordered_at = unchanged.map_or_else(Instant::now, |known| known.ordered_at);
+            tasks.insert(*id, LocalTask { task, is_leaving: false, health, earlier, ordered_at });
             true
         }
         Change::Target(id, StoredTarget::Retire { .. } | StoredTarget::Remove { .. }) => {
@@ -339,7 +344,13 @@ mod tests {
             task.status.state = state;
             let earlier = Attempts::default();
 
-            let local = LocalTask { task, is_leaving: false, health: None, earlier };
+            let local = LocalTask {
+                task,
+                is_leaving: false,
+                health: None,
+                earlier,
+                ordered_at: Instant::now(),
+            };
 
             assert_eq!(local.attempts().ended, expected, "{job_iteration:?} {condition:?} {state}");
         }

@@ -1,17 +1,15 @@
 //! What the runtime's rule of one writer needs to know about tasks, and the check of `swarm run --like`, for
 //! which only the node knows the command of an image.
 
-use std::path::Path;
-
 use swarm_runtime::{Error, ImageConfig};
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::mount::Mount;
 use swarm_types::{Task, TaskId};
 
 use super::NodeVolumes;
 use crate::executor::ExecError;
 use crate::executor::errors::read;
 use crate::store::LocalTask;
+use crate::tenure::{keeps_storage, mounts};
 
 /// Programs whose options can name another program.
 const INTERPRETERS: [&str; 7] = ["java", "node", "perl", "php", "python", "python3", "ruby"];
@@ -91,27 +89,6 @@ fn is_stopping(local: &LocalTask) -> bool {
     local.is_leaving || !local.task.wanted() || status.state.is_terminal() || status.stopping
 }
 
-fn mounts(task: &Task) -> &[Mount] {
-    task.spec().container().map_or(&[], |it| &it.mounts)
-}
-
-/// Whether the `new` mounts still write to the storage that the `old` ones have at `target`.
-fn keeps_storage(old: &[Mount], new: &[Mount], target: &str) -> bool {
-    let found = old.iter().find(|it| Path::new(&it.target) == Path::new(target));
-    // The spec doesn't name an anonymous volume, and a target may have placeholders.
-    let Some(mount) = found.filter(|it| !it.source.is_empty()) else { return old == new };
-    new.iter().any(|it| {
-        !it.read_only
-            && it.kind == mount.kind
-            && it.source == mount.source
-            && subpath(it) == subpath(mount)
-    })
-}
-
-fn subpath(mount: &Mount) -> &str {
-    mount.volume.as_ref().map_or("", |it| it.subpath.as_str())
-}
-
 /// The entry point and its arguments.
 fn command_line<'a>(spec: &'a ContainerSpec, image: &'a ImageConfig) -> [&'a [String]; 2] {
     match (spec.command.is_empty(), spec.args.is_empty()) {
@@ -182,33 +159,6 @@ mod tests {
             );
 
             assert_eq!(found, expected, "{entry} {args} beside {server}");
-        }
-    }
-
-    #[test]
-    fn replacement_gives_up_only_the_storage_that_it_no_longer_writes() {
-        let mount = |text: &str| {
-            let parts = Vec::from_iter(text.split(':'));
-            Mount {
-                source: parts[0].to_owned(),
-                target: parts[1].to_owned(),
-                read_only: parts.len() > 2,
-                ..Mount::default()
-            }
-        };
-        let old = [mount("files:/files/"), mount("cache:/cache")];
-        for (new, expected) in [
-            ("files:/files/ cache:/cache", true),
-            ("files:/files/ cache:/cache config:/config:ro", true),
-            ("files:/files/", true),
-            ("files:/moved", true),
-            ("files:/files/:ro cache:/cache", false),
-            ("other:/files/ cache:/cache", false),
-            ("cache:/cache", false),
-        ] {
-            let mounts = Vec::from_iter(new.split(' ').map(mount));
-
-            assert_eq!(keeps_storage(&old, &mounts, "/files"), expected, "{new}");
         }
     }
 }

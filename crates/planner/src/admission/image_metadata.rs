@@ -17,6 +17,9 @@ use crate::deployment::{BindRestarts, DeployDraft, images};
 use crate::facts::known_image::is_paused_unread;
 use crate::review::conflicts::ConflictPolicy;
 
+/// The first level that knows [`ImageMetadata::is_tool`].
+const TOOL_LEVEL: u32 = 3;
+
 /// For each image reference, its metadata, or why the manager could not read it.
 pub type ImageReadings = BTreeMap<String, Result<ImageMetadata, String>>;
 
@@ -101,7 +104,12 @@ pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option
     let reading = cx.images.get(spec.image());
     let fresh = reading.and_then(|result| result.as_ref().ok());
     // Prefer what a manager has just read, then what the spec has, then the record of the stored service.
-    let metadata = fresh.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
+    let mut metadata = fresh.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
+    if let Some(metadata) = metadata.as_mut().filter(|it| it.is_tool) {
+        // An older node would not get a task with this field.
+        metadata.is_tool = cx.view.level() >= TOOL_LEVEL
+            && cx.view.nodes().all(|node| !(1..TOOL_LEVEL).contains(&node.description.level));
+    }
     spec.set_image_metadata(metadata);
     if spec.image_metadata().is_some() {
         return None;

@@ -7,11 +7,12 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{Fault, RolloutFault};
+use swarm_types::fault::{Fault, RolloutFault, TaskFault};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::FailureAction;
 use swarm_types::verdict::{MAX_FAILURES, PastFailure};
 use swarm_types::{ClusterTime, Service, ServiceKind, Task, TaskState};
 
@@ -138,6 +139,9 @@ impl<'v> Health<'v> {
         if let Some(update) = self.failed_update() {
             return Verdict::Failed(self.fault_of(update));
         }
+        if let Some(task) = self.refused_server() {
+            return Verdict::Failed(self.describe(task));
+        }
         if let Crashes::Fatal(task) = crashes {
             return Verdict::Failed(failed(self.service, task, self.crashes.len()));
         }
@@ -219,6 +223,29 @@ impl<'v> Health<'v> {
         }
         // The update is paused and has recorded no reason, so report a failed task without details.
         RolloutFault::TasksFailed { count: 1, cause: None }
+    }
+
+    /// A task that its node has kept off the data of another server. Further attempts would fail too.
+    fn refused_server(&self) -> Option<&'v Task> {
+        // A running update pauses or rolls back by itself, unless it is told to continue.
+        let update = self.service.spec.update.as_ref();
+        let continues = update.is_some_and(|it| it.failure_action == FailureAction::Continue);
+        if self.service.is_updating() && !continues || self.stays_paused {
+            return None;
+        }
+        // The same release may be moving the first server to other data.
+        let may_leave = |first: &Task| {
+            let service = first.service().and_then(|id| self.view.service(&id));
+            !first.wanted() || service.is_some_and(|it| !first.is_up_to_date(it))
+        };
+        let unready = self.slots.all.iter().filter(|slot| !self.slots.is_ready(slot));
+        unready.flat_map(|slot| self.slots.fresh(slot)).find(|task| {
+            let Some(TaskFault::SecondServer { first, .. }) = &task.status.fault else {
+                return false;
+            };
+            let first = first.and_then(|id| self.view.task(&id));
+            task.meta.created_at >= self.since && !first.is_some_and(|it| may_leave(it))
+        })
     }
 
     /// The last task of a slot that has no attempt left, or has failed too often.

@@ -6,8 +6,6 @@ use swarm_types::fault::{Filter, TaskFault};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::service::{PortConfig, Protocol, ServiceSpec};
 
-use super::known_image::is_surely_database;
-
 /// The clients of a published port, from few to many.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
@@ -35,7 +33,7 @@ fn is_same_port(one: &PortConfig, other: &PortConfig) -> bool {
 fn opens_database(spec: &ServiceSpec, port: &PortConfig) -> bool {
     let guessed = ImageMetadata { ports: vec![port.target], ..ImageMetadata::default() };
     let image = spec.image_metadata().unwrap_or(&guessed);
-    is_surely_database(image) && port.protocol == Protocol::Tcp && reach(port) == Reach::Everyone
+    image.is_database() && port.protocol == Protocol::Tcp && reach(port) == Reach::Everyone
 }
 
 /// Whether a task of the service has no node because of its host ports. A port with an address is one.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use swarm_state::Snapshot;
+use swarm_types::database::Server;
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::task::TaskSpec;
@@ -45,15 +46,9 @@ pub(crate) fn may_declare(
         .any(|task| task.image_metadata().is_some_and(|reported| lists(reported, path)))
 }
 
-/// As [`ImageMetadata::is_database`], for guards that would block an application's way back. Many applications
-/// expose Prometheus' port for their own metrics, so it counts only alone, and with a `VOLUME`.
-pub(crate) fn is_surely_database(image: &ImageMetadata) -> bool {
-    const PROMETHEUS: u16 = 9090;
-    if image.ports == [PROMETHEUS] {
-        return !image.volumes.is_empty();
-    }
-    let ports = image.ports.iter().copied().filter(|port| *port != PROMETHEUS).collect();
-    ImageMetadata { ports, ..ImageMetadata::default() }.is_database()
+/// The database server that a spec of a service runs; `None` for any other program, and for an unknown image.
+pub(crate) fn known_server(view: &Snapshot, service: ServiceId, spec: &TaskSpec) -> Option<Server> {
+    Server::of_spec(known_image(view, service, spec)?, spec.container()?)
 }
 
 /// Whether one of these mount targets is a [data path](ImageMetadata::is_data_path) of the image.

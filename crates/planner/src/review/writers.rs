@@ -96,10 +96,14 @@ fn second_instances(
     }
     let mut found = Vec::new();
     for clash in clashes {
+        let advice = clash.advice(after);
         found.push(SecondWriter {
             service: clash.service.spec.annotations.name.clone(),
             writers: clash.writers(),
-            advice: clash.advice(after),
+            advice: match left_over(effect, clash.other().as_slice()) {
+                Some(prune) => format!("{prune}; otherwise {advice}"),
+                None => advice,
+            },
             data: clash.data,
             is_same_program: true,
         });
@@ -266,7 +270,7 @@ impl Case<'_> {
             return None;
         }
         // Both cases mean that the same program would run twice.
-        let way_out = self.left_over(rivals).or_else(|| self.same_command(new, rivals));
+        let way_out = left_over(self.effect, rivals).or_else(|| self.same_command(new, rivals));
         // The job of `swarm run --like` can't be labeled, so the advice names the service beside it.
         let labeled = if is_one_off(new) {
             rivals.iter().copied().find(|rival| !is_one_off(rival)).unwrap_or(new)
@@ -302,14 +306,6 @@ impl Case<'_> {
         })
     }
 
-    /// The advice if one of the `rivals` is a left-over service, as after a rename.
-    fn left_over(&self, rivals: &[&Service]) -> Option<String> {
-        let left = self.effect.left_over();
-        let other = rivals.iter().find(|it| left.iter().any(|left| left.id == it.id))?;
-        let name = &other.spec.annotations.name;
-        Some(format!("add --prune to remove {name} first, which is not in the files"))
-    }
-
     /// The advice if a job of `swarm run --like` and a server would run the same command. `new` may be either.
     fn same_command(&self, new: &Service, rivals: &[&Service]) -> Option<String> {
         // `new` is a server that comes back while such a job runs.
@@ -332,4 +328,12 @@ impl Case<'_> {
             server.spec.annotations.name
         ))
     }
+}
+
+/// The advice if one of the `rivals` is a left-over service, as after a rename.
+fn left_over(effect: &Effect<'_>, rivals: &[&Service]) -> Option<String> {
+    let left = effect.left_over();
+    let other = rivals.iter().find(|it| left.iter().any(|left| left.id == it.id))?;
+    let name = &other.spec.annotations.name;
+    Some(format!("add --prune to remove {name} first, which is not in the files"))
 }

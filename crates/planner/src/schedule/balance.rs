@@ -496,6 +496,10 @@ fn is_tied_to_node(view: &Snapshot, task: &Task) -> bool {
     if !task.volumes.is_empty() || !task.ephemeral_paths().is_empty() {
         return true;
     }
+    // A database without a `VOLUME` has its data in the container.
+    if task.image_metadata().is_some_and(|image| image.is_database() && image.volumes.is_empty()) {
+        return true;
+    }
     // Clients reach it at the address of its node.
     let mut ports = task.template.endpoint.ports.iter().chain(&task.status.ports);
     ports.any(|port| port.mode == PublishMode::Host)

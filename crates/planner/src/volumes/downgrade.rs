@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::database::is_auxiliary;
 use swarm_types::image::{ImageRef, distinctive, program_name};
 use swarm_types::object::deployment::rollback_arguments;
 use swarm_types::object::revision::RevisionKind;
@@ -17,9 +18,8 @@ use swarm_types::{ClusterTime, Service, ServiceId, ServiceKind, Task, TaskState,
 
 use super::history::period;
 use super::images::{may_have_opened_data, refused_task};
-use super::program::may_hold_data;
 use super::writers::{Data, written};
-use crate::facts::known_image::{has_data_path, is_surely_database, known_image};
+use crate::facts::known_image::{has_data_path, known_image};
 use crate::facts::stack::revision_with_image;
 
 /// A tag with a longer number is a commit or a timestamp.
@@ -148,9 +148,9 @@ fn database_files(view: &Snapshot, present: Option<&Service>, spec: &ServiceSpec
     let id = present.map_or(ServiceId::MIN, |it| it.id);
     let tasks = [Some(&spec.task), present.map(|it| &it.spec.task)];
     let mut images = tasks.into_iter().flatten().filter_map(|task| known_image(view, id, task));
-    let Some(image) = images.find(|it| is_surely_database(it)) else { return Vec::new() };
+    let Some(image) = images.find(|it| it.is_database()) else { return Vec::new() };
     let mut writes = written(view, id, spec);
-    writes.retain(|_, write| write.targets.iter().any(|target| may_hold_data(target)));
+    writes.retain(|_, write| write.targets.iter().any(|target| !is_auxiliary(target)));
     // Beside a `VOLUME`, the other mounts have dumps or certificates.
     if writes.values().any(|write| has_data_path(image, &write.targets)) {
         writes.retain(|_, write| has_data_path(image, &write.targets));
@@ -263,7 +263,7 @@ fn version(image: &str) -> Option<Vec<u16>> {
     let tag = image.tag()?;
     let tag = tag.strip_prefix('v').or_else(|| tag.strip_prefix("pg")).unwrap_or(tag);
     let numbers = tag.split('-').next()?.split('.');
-    numbers.map(|it| it.parse().ok().filter(|_| it.len() <= MAX_VERSION_DIGITS)).collect()
+    numbers.map(|it| if it.len() <= MAX_VERSION_DIGITS { it.parse().ok() } else { None }).collect()
 }
 
 #[cfg(test)]

@@ -13,9 +13,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Service, ServiceId, Task, TaskState, Volume};
 
 use super::history::period;
-use super::program::may_hold_data;
 use super::writers::{Data, written};
-use crate::facts::known_image::{has_data_path, is_surely_database, known_image};
+use crate::facts::known_image::{has_data_path, known_image};
 use crate::facts::mounts::{Mounter, was_created_with_options};
 use crate::facts::stack::revision_with_image;
 
@@ -137,11 +136,8 @@ fn unrecorded_data(
     }
     let image = known_image(view, id, &earlier.task)?;
     let newer_writes = written(view, id, newer);
-    // Some databases, such as Valkey, declare no `VOLUME`.
-    let is_undeclared = is_surely_database(image) && image.volumes.is_empty();
     for (data, write) in written(view, id, earlier) {
-        let is_data = has_data_path(image, &write.targets)
-            || (is_undeclared && write.targets.iter().any(|it| may_hold_data(it)));
+        let is_data = has_data_path(image, &write.targets);
         if newer_writes.contains_key(&data) && lacks_image_records(view, &data) && is_data {
             return Some(data);
         }

@@ -1,7 +1,7 @@
 //! Finds two instances of one program on the same data: replicas of a service, two services of one stack that
-//! run the same server, or services of two stacks.
+//! run the same server, services of two stacks, or [rival servers](super::servers) with any images.
 //!
-//! Two database servers corrupt their files, and Swarm can't tell a database from an application that stores
+//! Two database servers corrupt their files, and Swarm can't tell every database from an application that stores
 //! uploads. So only the user's declaration that the data is shared allows this; a number of replicas or a
 //! volume name in a compose file doesn't. Admission and the list of problems both ask here.
 
@@ -9,6 +9,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
+use swarm_types::database::is_auxiliary;
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::storage::Storage;
 use swarm_types::spec::mount::Mount;
@@ -17,8 +18,9 @@ use swarm_types::volume_names::SLOT;
 use swarm_types::{Change, Service};
 
 use super::folders::may_run_on;
-use super::program::{Likeness, Program, is_auxiliary, is_same_server};
+use super::program::{Likeness, Program, is_same_server};
 use super::refusal::{VolumeRefusal, WriterRefusal};
+use super::servers::Servers;
 use super::writers::{
     Data, Write, has_stopped_writing, is_one_off, is_single, storage_of_service, written,
 };
@@ -40,11 +42,25 @@ enum Rival<'v> {
     Replicas(u64),
     /// A service of another stack.
     Service(&'v Service),
-    /// A service of the same stack that runs the same server.
+    /// A service that runs the same server: in the same stack, or from an image with another name.
     Twin(&'v Service),
 }
 
-impl Clash<'_> {
+impl<'v> Rival<'v> {
+    const fn service(&self) -> Option<&'v Service> {
+        match self {
+            Self::Replicas(_) => None,
+            Self::Service(other) | Self::Twin(other) => Some(other),
+        }
+    }
+}
+
+impl<'v> Clash<'v> {
+    /// The other writer; `None` for a replica of the same service.
+    pub(crate) const fn other(&self) -> Option<&'v Service> {
+        self.rival.service()
+    }
+
     /// Such as `2 tasks of service shop_db`.
     pub(crate) fn writers(&self) -> String {
         let name = &self.service.spec.annotations.name;
@@ -99,9 +115,7 @@ impl Clash<'_> {
     fn is_covered_by(&self, earlier: &Clash<'_>) -> bool {
         let is_same_rival = match (&self.rival, &earlier.rival) {
             (Rival::Replicas(now), Rival::Replicas(before)) => now <= before,
-            (Rival::Service(now), Rival::Service(before))
-            | (Rival::Twin(now), Rival::Twin(before)) => now.id == before.id,
-            _ => false,
+            (now, before) => now.service().map(|it| it.id) == before.service().map(|it| it.id),
         };
         is_same_rival && self.data == earlier.data
     }
@@ -126,11 +140,12 @@ pub(crate) struct Instances<'v> {
     /// The writers of host folders and of volumes with options. The state has no index of those, so all
     /// services are read once, and only if a service has such a mount.
     untracked: OnceCell<BTreeMap<Program, Vec<Writer<'v>>>>,
+    servers: Servers<'v>,
 }
 
 impl<'v> Instances<'v> {
     pub(crate) const fn new(view: &'v Snapshot) -> Self {
-        Self { view, untracked: OnceCell::new() }
+        Self { view, untracked: OnceCell::new(), servers: Servers::new(view) }
     }
 
     /// The clashes that `service` has here, and didn't have in `before`. A service that had stopped
@@ -172,6 +187,15 @@ impl<'v> Instances<'v> {
             let others = self.in_other_stacks(service, &data, &storage);
             let mut rivals = Vec::from_iter(others.into_iter().map(Rival::Service));
             rivals.extend(self.twins(service, &data, &write).into_iter().map(Rival::Twin));
+            for (other, theirs) in self.servers.rivals(service, &data, &write) {
+                let is_listed =
+                    rivals.iter().filter_map(Rival::service).any(|it| it.id == other.id);
+                let writer = Writer { service: other, storage: vec![theirs] };
+                let is_in_turn = runs_after(service, other) || runs_after(other, service);
+                if !is_listed && !is_in_turn && self.meets(service, &storage, &writer) {
+                    rivals.push(Rival::Twin(other));
+                }
+            }
             if write.tasks > 1 && !has_own_host {
                 rivals.push(Rival::Replicas(write.tasks));
             }
@@ -190,7 +214,8 @@ impl<'v> Instances<'v> {
     /// `per-node` volumes are usually caches.
     fn may_share_data_path(&self, service: &Service, write: &Write, rival: &Rival<'_>) -> bool {
         let view = self.view;
-        if !image_of(view, service).is_some_and(|image| has_data_path(image, &write.targets)) {
+        let image = image_of(view, service).map(|image| as_mounted(image, service));
+        if !image.is_some_and(|image| has_data_path(&image, &write.targets)) {
             return false;
         }
         match rival {
@@ -314,13 +339,18 @@ fn at_data_paths(
     write: &Write,
 ) -> Vec<Storage> {
     let mounter = Mounter::of_service(service);
+    let image = as_mounted(image, service);
     let mut storage = Vec::new();
     for target in &write.targets {
-        if image.is_data_path(target) && !is_auxiliary(target) {
+        if image.is_in_volume(target) && !is_auxiliary(target) {
             storage.push(mounter.storage(data, target, write.slot));
         }
     }
     storage
+}
+
+fn as_mounted(image: &ImageMetadata, service: &Service) -> ImageMetadata {
+    service.spec.task.container().map_or_else(|| image.clone(), |it| image.with_mounts_of(it))
 }
 
 /// The service's image, or its previous one if that is unknown. Otherwise the rollback from an image that doesn't

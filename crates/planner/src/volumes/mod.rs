@@ -42,6 +42,7 @@ pub(crate) mod refusal;
 mod removal;
 mod repository;
 mod review;
+mod servers;
 pub(crate) mod standby;
 mod status;
 mod target;

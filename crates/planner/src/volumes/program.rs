@@ -7,25 +7,12 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::Service;
+use swarm_types::database::Server;
 use swarm_types::image::{ImageRef, is_build_of, program_name};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::container::ContainerSpec;
 
 use crate::facts::known_image::known_image;
-
-/// The programs with which a compose file's `command` starts a well-known database, usually to add options.
-const DATABASE_SERVERS: [&str; 10] = [
-    "etcd",
-    "influxd",
-    "mariadbd",
-    "mongod",
-    "mysqld",
-    "nats-server",
-    "postgres",
-    "rabbitmq-server",
-    "redis-server",
-    "valkey-server",
-];
 
 /// What a service runs, as a key for an index. Services of two stacks run the same program if they have one
 /// of these in common.
@@ -102,7 +89,9 @@ pub(super) fn is_same_server(
             && environment(one) == environment(other);
     }
     // A database's image also has tools, such as `pg_basebackup`, which may run beside the server.
-    let are_servers = starts_database(one) && starts_database(other);
+    let is_server =
+        |it: &Service| it.spec.task.container().and_then(|it| Server::of_spec(image, it)).is_some();
+    let are_servers = is_server(one) && is_server(other);
     if !is_same_command && !are_servers {
         return false;
     }
@@ -114,30 +103,6 @@ pub(super) fn is_same_server(
         Some(Likeness::Build) => metadata(one) == metadata(other),
         None => false,
     }
-}
-
-/// Whether a service with a database's image starts the server: it keeps the image's command, only passes
-/// options, or names the server's program. A script may do anything, so it doesn't count.
-fn starts_database(service: &Service) -> bool {
-    let line = command_line(service).unwrap_or_default();
-    let Some(first) = line.first() else { return true };
-    let program = first.rsplit('/').next().unwrap_or_default();
-    first.starts_with('-') || DATABASE_SERVERS.contains(&program)
-}
-
-/// Whether a mount target holds settings or logs. Some images declare those as a `VOLUME` too, and the members
-/// of a cluster share them, as Kafka's do with `/etc/kafka/secrets`.
-pub(super) fn is_auxiliary(target: &str) -> bool {
-    let name = target.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    target.starts_with("/etc/")
-        || target.starts_with("/docker-entrypoint")
-        || matches!(name, "certs" | "conf" | "configdb" | "log" | "logs" | "secrets")
-}
-
-/// Whether a database may keep its files at a mount target. Settings and dumps are elsewhere.
-pub(super) fn may_hold_data(target: &str) -> bool {
-    let is_setting = target.contains("/etc/") || target.ends_with(".conf");
-    !is_auxiliary(target) && !is_setting && !target.contains("/backup")
 }
 
 /// Whether `job` was created by `swarm run --like`, and has the command of `server`. The node also compares

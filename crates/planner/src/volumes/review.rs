@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use swarm_state::Snapshot;
+use swarm_types::database::Server;
 use swarm_types::fault::TaskWarning;
 use swarm_types::names::has_better_claim;
 use swarm_types::notice::{Notice, Notices};
@@ -25,6 +26,7 @@ use super::pool::{announcement, first_split};
 use super::refusal::VolumeRefusal;
 use super::writers::Data;
 use crate::facts::constraint;
+use crate::facts::known_image::known_image;
 use crate::facts::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
     was_created_with_options,
@@ -210,6 +212,7 @@ impl Findings {
             }
         }
         findings.ephemeral(view, &mounter, spec);
+        findings.unmounted_database(view, &mounter, spec);
         // The other checks are about volumes, and the spec has none.
         if !mounter.may_have_volumes(view) && mounter.planned_in(view, 1).is_empty() {
             return findings;
@@ -356,6 +359,23 @@ impl Findings {
         let name = &spec.annotations.name;
         self.warnings
             .extend(warning.map(|it| Notice::about(name, |name| format!("service {name}: {it}"))));
+    }
+
+    /// Warns of a database server that has its data in its container, because the image declares no `VOLUME`.
+    fn unmounted_database(&mut self, view: &Snapshot, mounter: &Mounter<'_>, spec: &ServiceSpec) {
+        let Some(container) = spec.task.container().filter(|it| !it.attached) else { return };
+        let Some(image) = known_image(view, mounter.id, &spec.task) else { return };
+        let Some(server) = Server::of_spec(image, container) else { return };
+        let mut writable = container.mounts.iter().filter(|it| !it.read_only);
+        if !image.volumes.is_empty() || writable.any(|it| server.keeps_data_at(&it.target)) {
+            return;
+        }
+        self.warnings.push(Notice::about(&spec.annotations.name, |name| {
+            format!(
+                "service {name}: its database has no volume, so the data is lost whenever a task is replaced: \
+                 mount a named volume to keep the data, or a tmpfs if it is only a cache"
+            )
+        }));
     }
 
     /// Warns of anonymous volumes whose data the tasks of a slot will not see again: those that go with their

@@ -223,7 +223,7 @@ impl<'s> Mounter<'s> {
         writes
     }
 
-    /// False if the image is known, and the slot writes to the storage at none of its `VOLUME` paths.
+    /// False if the image is known, and the slot writes to the storage at none of its data paths.
     pub(super) fn may_keep_data_in(self, view: &Snapshot, storage: &Storage, slot: u64) -> bool {
         let Some(image) = known_image(view, self.id, self.task) else { return true };
         self.writes(view, slot).iter().any(|(data, target)| {

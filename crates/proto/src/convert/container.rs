@@ -66,7 +66,7 @@ mirror!(ContainerSpec {
     stop_after_disconnect_ns = stop_after_disconnect: span,
 });
 mirror!(InspectedImage { reference: same, metadata: need });
-mirror!(ImageMetadata { volumes: same, ports: smalls, has_health_check: same }
+mirror!(ImageMetadata { volumes: same, ports: smalls, has_health_check: same, is_tool: same }
     as { start_period_ns = start_period: span });
 mirror!(Device { source: same, target: same, permissions: same });
 mirror!(DeviceRequest { driver: same, count: same, ids: same, capabilities: same });

@@ -40,7 +40,8 @@ impl Runtime {
     /// # Errors
     ///
     /// [`Error::NotStarted`] when its command cannot be executed, and [`Error::AlreadyRan`] when it
-    /// has ended or lost its process. Trying again does not help in these cases.
+    /// has ended or lost its process. Trying again does not help in these cases. [`Error::SecondServer`] while
+    /// another database server has its data.
     pub fn start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<u32, Error>> {
         self.start_after(id, &|_, _| false)
     }
@@ -101,7 +102,7 @@ impl Runtime {
             self.mount_subpaths(id, &extension).await?;
             // A marked process is left from an interrupted start, and keeps the claim of that start.
             if !record.labels.contains_key(STARTED) {
-                self.claim_storage(id, &extension, gives_up).await?;
+                self.claim_storage(&record, &extension, gives_up).await?;
             }
             // Each earlier start has a deadline, so this wait ends.
             let permit = self.starts.acquire(&extension.stack).await;

@@ -76,7 +76,7 @@ impl MountOwner<'_> {
             source,
             subpath: String::new(),
             target: target.to_owned(),
-            is_data: self.image.is_data_path(target),
+            is_data: self.image.is_in_volume(target),
             is_shared: shared.any(|it| Path::new(it) == Path::new(target)),
         }
     }
@@ -134,16 +134,21 @@ impl Storage {
         })
     }
 
+    /// Whether they are the same folder or file.
+    pub(super) fn is_identical(&self, other: &Self) -> bool {
+        self.inode == other.inode
+    }
+
     /// Whether they are the same files, or one contains the other.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let is_nested = self.parents.contains(&other.inode) || other.parents.contains(&self.inode);
-        self.inode == other.inode || is_nested
+        self.is_identical(other) || is_nested
     }
 
     /// Whether both are the same files. A folder and a part of it count only if both images keep their data
     /// there, so that `.:/app` doesn't tie an application to the database in `./pg`.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.inode == other.inode
+        self.is_identical(other)
             || self.overlaps(other) && self.mount.is_data && other.mount.is_data
     }
 }

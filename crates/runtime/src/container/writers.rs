@@ -3,9 +3,10 @@
 //! A starting container claims all its [storage](super::storage) at once, under one lock:
 //!
 //! 1. A task doesn't start while a container that is giving up that storage still writes to it.
-//! 2. If the storage is at a `VOLUME` of its image, the container joins the IPC namespace of a container
-//!    that already writes there. Most databases lock their files, which works between containers. PostgreSQL
-//!    looks for its System V shared memory instead, which a private namespace hides.
+//! 2. A database server doesn't start on the data of [another one](super::servers).
+//! 3. If the storage is at a `VOLUME` of its image, the container joins the IPC namespace of a container
+//!    that already writes there. That stops a PostgreSQL behind a script, which rule 2 doesn't recognize: it
+//!    looks for the System V shared memory of the first server, which a private namespace hides.
 //!
 //! A claim and its namespace are files in the run directory, so they outlast the daemon but not a reboot. A
 //! claim counts only while its container has a process or is getting one.
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use containerd_client::services::v1::Container;
 use containerd_client::types::v1::Status as TaskStatus;
 use futures::future::BoxFuture;
 use nix::sched::{CloneFlags, unshare};
@@ -47,12 +49,12 @@ pub(crate) type Claims = Option<BTreeMap<String, Claim>>;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Claim {
     /// The container's human-readable name.
-    name: String,
+    pub(super) name: String,
     /// Orders the claims, oldest first.
     number: u64,
-    storage: Vec<Storage>,
+    pub(super) storage: Vec<Storage>,
     /// The TCP ports that its image exposes. They tell another server from a helper.
-    exposed: Vec<u16>,
+    pub(super) exposed: Vec<u16>,
     /// `None` if no other container may join its namespace.
     ipc: Option<Membership>,
 }
@@ -129,10 +131,10 @@ impl Runtime {
         self.stopping.try_lock(id).is_none()
     }
 
-    /// Applies both rules to a container that is about to get a process.
+    /// Applies the rules to a container that is about to get a process.
     pub(super) async fn claim_storage(
         &self,
-        id: &str,
+        record: &Container,
         extension: &RecordExtension,
         gives_up: GivesUp<'_>,
     ) -> Result<(), Error> {
@@ -141,6 +143,11 @@ impl Runtime {
         }
         // Before the lock: a slow NFS server must not block other starts.
         let storage = self.find_storage(extension.writable.clone()).await?;
+        let mut server = None;
+        if let Some(newcomer) = self.newcomer(record, extension, &storage).await? {
+            server = Some((self.next_turn(&newcomer).await?, newcomer));
+        }
+        let id = record.id.as_str();
         let mut guard = self.claims().await?;
         let claims = guard.get_or_insert_default();
         // The claim of its previous run would count again, now that a start is pending.
@@ -149,6 +156,10 @@ impl Runtime {
             if self.may_write(&other).await {
                 return Err(in_use);
             }
+        }
+        if let Some((turn, newcomer)) = server {
+            self.refuse_beside_running(&newcomer, claims).await?;
+            self.take_turn(id, turn).await?;
         }
         let number = claims.values().map(|it| it.number + 1).max().unwrap_or(0);
         let name = extension.name.clone();

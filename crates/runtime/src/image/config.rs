@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use swarm_types::database;
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 
@@ -52,7 +53,8 @@ impl ImageConfig {
         );
         let start_period = self.healthcheck.as_ref().map(|it| it.start_period).unwrap_or_default();
         let metadata = ImageMetadata::new(&self.volumes, &self.exposed, has_health_check);
-        ImageMetadata { start_period, ..metadata }.normalized()
+        let is_tool = metadata.is_database() && database::is_tool(&self.entrypoint, &self.cmd);
+        ImageMetadata { start_period, is_tool, ..metadata }.normalized()
     }
 
     /// These defaults for [`ContainerSpec::inherit`].
@@ -167,8 +169,13 @@ mod tests {
         assert_eq!(config, expected);
         let volumes = expected.volumes;
         let start_period = Duration::from_millis(1);
-        let metadata =
-            ImageMetadata { volumes, ports: vec![80], has_health_check: true, start_period };
+        let metadata = ImageMetadata {
+            volumes,
+            ports: vec![80],
+            has_health_check: true,
+            start_period,
+            is_tool: false,
+        };
         assert_eq!(config.metadata(), metadata);
         assert_eq!(serde_json::from_str::<ImageConfig>("{}").unwrap(), ImageConfig::default());
     }

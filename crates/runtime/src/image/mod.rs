@@ -43,7 +43,9 @@ mod unused;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use containerd_client::services::v1::{GetImageRequest, Image as Record, ListImagesRequest};
+use containerd_client::services::v1::{
+    Container, GetImageRequest, Image as Record, ListImagesRequest,
+};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use tokio::io::AsyncRead;
@@ -267,12 +269,14 @@ impl Runtime {
         &'a self,
         container: &'a str,
     ) -> BoxFuture<'a, Result<ImageConfig, Error>> {
-        Box::pin(async move {
-            let record = self.container(container).await?;
-            let Some(digest) = record.labels.get(IMAGE) else { return Ok(ImageConfig::default()) };
-            let facts = self.facts(digest).await?;
-            Ok(facts.map(|facts| facts.document.config.clone()).unwrap_or_default())
-        })
+        Box::pin(async move { self.image_config_in(&self.container(container).await?).await })
+    }
+
+    /// As [`Self::image_config_of`], from the container's record.
+    pub(crate) async fn image_config_in(&self, record: &Container) -> Result<ImageConfig, Error> {
+        let Some(digest) = record.labels.get(IMAGE) else { return Ok(ImageConfig::default()) };
+        let facts = self.facts(digest).await?;
+        Ok(facts.map(|facts| facts.document.config.clone()).unwrap_or_default())
     }
 
     async fn records(&self) -> Result<Vec<Record>, Error> {

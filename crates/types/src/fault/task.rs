@@ -123,6 +123,11 @@ faults! {
         /// A container on the node is stopping, and still writes to the same volume or host folder.
         AwaitsWriter "awaits_writer" { container: String, data: String }
             => format!("container {container} still writes to {data}");
+        /// Another database server on the node has the same volume or host folder. It is running, or it is down and
+        /// will restart. `first` is the id of its task or container.
+        SecondServer "second_server" { container: String, first: Option<TaskId>, data: String }
+            => format!("{data} belongs to the database server {container}, and a second server would corrupt it"),
+            "mount another volume or folder; to take over the data, first remove that server or scale it to 0";
         /// A sidecar cannot start, because the task that it joins isn't running.
         PrimaryNotRunning "primary_not_running" { task: TaskId }
             => format!("task {task}, whose namespaces it shares, does not run");

@@ -30,7 +30,7 @@ pub(super) fn project(name: &str, image: &str, mount: &str) -> StackSpec {
     StackSpec { name: name.to_owned(), ..stack([db]) }
 }
 
-fn first_mount(spec: &mut ServiceSpec) -> &mut Mount {
+pub(super) fn first_mount(spec: &mut ServiceSpec) -> &mut Mount {
     &mut container(spec).mounts[0]
 }
 
@@ -468,7 +468,7 @@ fn start_first_update_overlaps_only_on_a_shared_folder() {
 }
 
 /// Adds a copy of the first service, as `extends` makes it.
-fn with_copy(mut files: StackSpec, edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
+pub(super) fn with_copy(mut files: StackSpec, edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
     let mut copy = files.services[0].clone();
     copy.spec.annotations.name = "s_db-test".to_owned();
     edit(&mut copy.spec);

@@ -35,6 +35,7 @@ mod restore_points;
 mod restores;
 mod rollback;
 mod run_state;
+mod servers;
 mod sizes;
 mod standby;
 mod writers;

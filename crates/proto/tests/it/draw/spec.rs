@@ -78,7 +78,7 @@ fields! {
         network_mode, shm_size_bytes, api_role, attached, target_task, domain_name, container_name, literal_env
     }
     InspectedImage { reference, metadata }
-    ImageMetadata { volumes, ports, has_health_check, start_period }
+    ImageMetadata { volumes, ports, has_health_check, start_period, is_tool }
     Device { source, target, permissions }
     DeviceRequest { driver, count, ids, capabilities }
     PullOptions { registry_auth }

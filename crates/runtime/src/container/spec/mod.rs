@@ -34,7 +34,7 @@ pub use cgroup::CgroupSupport;
 pub(super) use host::HostFeatures;
 pub(super) use limits::resources;
 pub(super) use mounts::{Planned, Source, root_propagation};
-pub(crate) use process::merge_env;
+pub(crate) use process::{merge_env, without_init};
 pub(super) use sysctls::has_ipc_sysctl;
 
 /// Input of a specification.

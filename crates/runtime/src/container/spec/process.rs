@@ -67,6 +67,14 @@ fn args(config: &ContainerConfig, image: &ImageConfig) -> Result<Vec<String>, Er
     Ok(words)
 }
 
+/// The command among the arguments of a container's first process.
+pub(crate) fn without_init(args: &[String]) -> &[String] {
+    match args {
+        [init, _, command @ ..] if init == INIT => command,
+        command => command,
+    }
+}
+
 fn env(config: &ContainerConfig, image: &ImageConfig, host: &str) -> Vec<String> {
     let hostname = format!("HOSTNAME={}", config.hostname.as_deref().unwrap_or(host));
     let terminal = config.tty.then(|| "TERM=xterm".to_owned());
