@@ -13,7 +13,7 @@ from pathlib import Path
 from scriptkit import run
 
 HERE = Path(__file__).parent
-# An archive has both releases. They differ in the variable RELEASE.
+# An archive has both releases. They differ in the variable RELEASE. Each also has the name NAME-rival.
 RELEASES = ("first", "second")
 ENTRYPOINT = "/usr/bin/docker-entrypoint.sh"
 ENTRYPOINT_HEAD = """#!/bin/bash -e
@@ -76,7 +76,8 @@ def pack(work, name, image):
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
         }
         (work / f"{release}.json").write_text(json.dumps(description))
-        manifest.append({"Config": f"{release}.json", "RepoTags": [f"{name}:{release}"], "Layers": ["layer.tar"]})
+        tags = [f"{name}:{release}", f"{name}-rival:{release}"]
+        manifest.append({"Config": f"{release}.json", "RepoTags": tags, "Layers": ["layer.tar"]})
     (work / "manifest.json").write_text(json.dumps(manifest))
     configs = [it["Config"] for it in manifest]
     run("tar", "--create", "--file=archive.tar", "manifest.json", "layer.tar", *configs, cwd=work)

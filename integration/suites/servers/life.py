@@ -1,13 +1,14 @@
 """The steps of a server's life. Each proves that it has happened; main.py stores and checks the records around it."""
 
 import copy
+import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from images import RELEASES
 from scriptkit import eventually, require, wait_for
-from stack import PATIENCE
+from stack import PATIENCE, Stack
 
 
 @dataclass
@@ -27,6 +28,33 @@ def start(stack):
     stack.up()
     stack.await_new_task("m1")
     stack.prepare()
+
+
+def refuse_rivals(stack: Stack) -> None:
+    """The managers don't know that a host path leads to a volume, so the node is on its own."""
+    if not stack.server.get("has_rivals"):
+        return
+    swarm = stack.cluster.swarm
+    name = f"{stack.name}-rival"
+    image = f"{name}:{stack.release}"
+    source = swarm("volume", "inspect", "--format", "{{.Mountpoint}}", stack.volume_name)
+    target = stack.data_path()
+    on_m1 = "node.hostname==m1"
+    file = stack.folder / "rival.yaml"
+    service = {"image": image, "volumes": [f"{source}:{target}"], "deploy": {"placement": {"constraints": [on_m1]}}}
+    file.write_text(json.dumps({"services": {"db": service}}))
+    bind = f"type=bind,source={source},target={target}"
+
+    def require_refusal(*command: str) -> None:
+        answer = stack.cluster.refusal(*command)
+        require(f"belongs to the database server {stack.service_name}.1" in answer, f"{command}: {answer}")
+
+    require_refusal("run", "--rm", "--volume", f"{source}:{target}", image)
+    require_refusal("service", "create", "--name", name, "--constraint", on_m1, "--mount", bind, image)
+    swarm("service", "rm", name)
+    require_refusal("stack", "deploy", "--compose-file", str(file), name)
+    swarm("stack", "rm", name)
+    stack.require_same_task()
 
 
 def crash(stack):
@@ -154,6 +182,7 @@ def fail_over(stack):
 
 
 STEPS = [
+    Step("rivals", refuse_rivals),
     Step("crash", crash),
     Step("stop", stop_and_start),
     Step("release", release),

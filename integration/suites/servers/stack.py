@@ -4,6 +4,7 @@ import json
 import os
 import re
 import secrets
+import subprocess
 import textwrap
 from dataclasses import dataclass
 
@@ -25,6 +26,13 @@ class Cluster:
 
     def swarm(self, *arguments, **options):
         return run(self.program, *arguments, env=self.environment, timeout=2 * PATIENCE, **options)
+
+    def refusal(self, *arguments: str) -> str:
+        """All output of a command that must fail."""
+        line = [self.program, *arguments]
+        ran = subprocess.run(line, env=self.environment, timeout=PATIENCE, capture_output=True, text=True, check=False)
+        require(ran.returncode != 0, f"{arguments} has succeeded")
+        return ran.stdout + ran.stderr
 
     def rows(self, *arguments):
         return [json.loads(line) for line in self.swarm(*arguments, "--format", "json").splitlines()]
@@ -80,6 +88,9 @@ class Stack:
             text += f"  {volume}: {options}\n"
         return text
 
+    def data_path(self) -> str:
+        return re.findall(r'"data:([^"]+)"', self.server["compose"])[0]
+
     def has_log_outside(self):
         """The label comes with the first one that puts the volume into the pool."""
         return "log" in self.server and bool(self.volume_labels)
@@ -113,7 +124,7 @@ class Stack:
         require(self.task.node == node, f"the new task runs on {self.task.node} instead of {node}")
         # A fork drops the labels of its volumes.
         if self.has_log_outside() and self.project == self.name:
-            log = re.search(r'"data:([^"]+)"', self.server["compose"])[1] + "/" + self.server["log"]
+            log = self.data_path() + "/" + self.server["log"]
             require(f" {log} " in self.shell("cat /proc/mounts"), f"the new task of {self.project} has {log} in the pool")
 
     def require_same_task(self):

@@ -121,6 +121,8 @@ pub struct Release {
 /// A store at the moment when a witness opened it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Found {
+    /// The witness has the image of a database: the file `/database` exists.
+    pub is_server: bool,
     /// Its rows.
     pub rows: Rows,
     /// The image that wrote last; 0 for a new store.

@@ -74,6 +74,8 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{by-swarm}set {service} drain=25; {deploy}; set {service} drain= value={n}; {deploy}",
     "set {service} mode={crash|crash-late}; {deploy}; {deploy}; set {service} mode=serve",
     "set worker{n} mode={serve|slow}; {deploy}",
+    "set one{n} image=witness:1-db mount=store{n}; {deploy}; set two{n} image=derived:1-db{|-mounted} mount=store{n}; {deploy}; crash one{n}; remove one{n}; {deploy}; {deploy} --prune; remove two{n}; {deploy} --prune",
+    "set one{n} image=witness:1-db mount=./store{n}; {deploy}; set two{n} image=derived:1-db{|-mounted} mount=./store{n}; {deploy}; crash one{n}; remove one{n}; {deploy}; {deploy} --prune; remove two{n}; {deploy} --prune",
     "remove {removable}; {deploy} {|--prune}",
     "rename {service} app{n}; {deploy} {|--prune}; {deploy} --prune",
     "{on-host}{deploy} --move-without-data {in-folder}=m1",

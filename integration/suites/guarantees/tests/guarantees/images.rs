@@ -50,6 +50,9 @@ pub(crate) fn build(image: &str, judge: SocketAddr, serial: usize) -> Image {
     if tag_words(image).any(|it| it == "large") {
         own.add_file("padding", 0o644, vec![0; 64 << 20]);
     }
+    if is_postgres(image) || tag_words(image).any(|it| it == "db") {
+        own.add_file("database", 0o644, Vec::new());
+    }
     for word in tag_words(image) {
         let Some(volume) = ImageVolume::parse(word) else { continue };
         own.add_file("volume", 0o644, word.into());
@@ -73,6 +76,7 @@ fn config(image: &str) -> Config {
     for word in tag_words(image).skip(1) {
         match word {
             "large" => {}
+            "db" => config.exposed = vec!["6379/tcp".into()],
             "port" => config.exposed = vec![format!("{PORT}/tcp")],
             "ports" => config.exposed = vec![format!("{PORT}/tcp"), "9000/tcp".into()],
             "check" => {

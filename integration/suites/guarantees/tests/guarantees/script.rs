@@ -153,7 +153,8 @@ impl Script {
     /// The names of the images that the nodes need.
     pub(crate) fn images(&self) -> BTreeSet<&str> {
         let words = self.steps.iter().flat_map(|it| it.line.split([' ', '=']));
-        let named = words.filter(|it| it.starts_with("witness:") || it.starts_with("postgres:"));
+        let repositories = ["witness:", "postgres:", "derived:"];
+        let named = words.filter(move |it| repositories.iter().any(|name| it.starts_with(name)));
         named.chain(["witness:1"]).collect()
     }
 }

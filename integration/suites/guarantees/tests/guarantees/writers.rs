@@ -2,7 +2,8 @@
 //!
 //! Two replicas of a service, or two stacks that run the same program, need a declaration that the
 //! store is shared. No output of `swarm` excuses them. Only Docker's API, which cannot refuse what
-//! Docker accepts, may start them anyway. Other pairs need one compose file, or a warning.
+//! Docker accepts, may start them anyway. Other pairs need one compose file, or a warning. Two database
+//! servers always need the declaration.
 
 use crate::project::is_folder;
 use crate::stack::Event;
@@ -34,7 +35,14 @@ struct Overlap<'a> {
 
 impl Overlap<'_> {
     fn check(&self) -> Verdict {
-        if self.is_declared_shared() || self.is_warned_run() {
+        if self.is_declared_shared() {
+            return Ok(());
+        }
+        let is_server = |it: &Witness| it.found.as_ref().is_some_and(|found| found.is_server);
+        if is_server(self.witness) && is_server(self.other) {
+            return Err(self.violation("G2/two-servers"));
+        }
+        if self.is_warned_run() {
             return Ok(());
         }
         let one = &self.witness.release;

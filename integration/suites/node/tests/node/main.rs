@@ -45,6 +45,7 @@ mod problems;
 mod refusals;
 mod restarts;
 mod retention;
+mod rival_servers;
 mod roles;
 mod rollback;
 mod routes;

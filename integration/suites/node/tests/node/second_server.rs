@@ -7,8 +7,10 @@ use mkimage::App;
 use node_test::{Node, Ran, until};
 use testbed::{Config, Layers};
 
-/// PostgreSQL's reason for not starting beside another server.
-const REFUSAL: &str = "pre-existing shared memory block";
+/// The node's reason for not starting a second server. The name of the first one follows.
+const REFUSAL: &str = "belongs to the database server ";
+/// PostgreSQL's own reason.
+const SHARED_MEMORY: &str = "pre-existing shared memory block";
 const DB: &str = "image: 'postgres:15', network_mode: none, \
                   environment: {INITDB_OPTIONS: --wal-segsize=1 --no-sync}, \
                   deploy: {restart_policy: {delay: 1s}, update_config: {monitor: 1ms}}";
@@ -59,10 +61,15 @@ fn rows(node: &Node, container: &str) -> String {
     sql(node, container, "SELECT count(*) FROM orders")
 }
 
-fn await_refusal(node: &Node, service: &str) {
-    until("PostgreSQL refuses to start", || {
-        let log = node.swarm(&["logs", service]).to_string();
-        if log.contains(REFUSAL) { Ok(()) } else { Err(log) }
+#[track_caller]
+fn assert_refused(run: &Ran) {
+    assert!(run.code == Some(125) && run.stderr.contains(REFUSAL), "{run}");
+}
+
+fn await_refusal(node: &Node, service: &str, first: &str) {
+    until("the node refuses a second server", || {
+        let tasks = node.swarm(&["service", "ps", "--no-trunc", service]).to_string();
+        if tasks.contains(&format!("{REFUSAL}{first}")) { Ok(()) } else { Err(tasks) }
     });
 }
 
@@ -72,7 +79,7 @@ fn ipc_namespace(node: &Node, container: &str) -> String {
 
 #[test]
 #[ignore = "needs root"]
-fn story_second_postgres_exits_and_the_first_restarts_after_a_crash() {
+fn story_second_postgres_is_refused_and_the_first_restarts_after_a_crash() {
     let node = postgres_node();
     let _ = up(&node, &format!("db: {{{DB}, volumes: ['pg:/data']}}")).ok();
     fill(&node, "shop_db.1");
@@ -81,14 +88,19 @@ fn story_second_postgres_exits_and_the_first_restarts_after_a_crash() {
     let create = "service create -d --no-resolve-image --name copy --restart-condition none \
                   --mount source=shop_pg,target=/data postgres:15";
     let _ = node.docker(create, &[]).ok();
-    await_refusal(&node, "copy");
+    await_refusal(&node, "copy", "shop_db.1");
     node.kill_daemon();
     node.start_daemon();
     let plain = node.docker(&format!("{run} postgres:15"), &[]);
-    assert!(plain.refusal().contains(REFUSAL), "{plain}");
+    assert_refused(&plain);
     let repair =
         node.docker("run --network none -v shop_pg:/mnt -e PGDATA=/mnt/pg postgres:15", &[]);
-    assert!(repair.refusal().contains(REFUSAL), "{repair}");
+    assert_refused(&repair);
+    let private = node.docker(&format!("{run} --ipc private --init postgres:15"), &[]);
+    assert_refused(&private);
+    let script =
+        node.docker(&format!("{run} --entrypoint sh postgres:15 /usr/bin/start-postgres"), &[]);
+    assert!(script.refusal().contains(SHARED_MEMORY), "{script}");
 
     // This container keeps the namespace, with the shared memory of the killed server.
     let _ = node.docker(&format!("{run} -d --entrypoint sleep postgres:15 600"), &[]).ok();
@@ -96,9 +108,6 @@ fn story_second_postgres_exits_and_the_first_restarts_after_a_crash() {
     node.process(&node.running("shop_db", 1)[0].id).kill();
     let _ = node.history_when("db is replaced", "shop_db", |it| it.len() > 1 && it[0].runs());
     assert_eq!(rows(&node, "shop_db.1"), "301");
-
-    let _ = node.docker(&format!("{run} -d --name apart --ipc private postgres:15"), &[]).ok();
-    assert_eq!(sql(&node, "apart", "SELECT 1"), "1", "only the namespace stops a second server");
 }
 
 #[test]
@@ -115,7 +124,7 @@ fn stack_start_beside_a_repair_warns_and_postgres_waits_for_its_end() {
     let start = node.swarm(&["stack", "start", "--detach", "shop"]);
 
     assert!(start.to_string().contains("service shop_db and a container on"), "{start}");
-    await_refusal(&node, "shop_db");
+    await_refusal(&node, "shop_db", "repair");
     let _ = node.docker("stop repair", &[]).ok();
     assert_eq!(rows(&node, "shop_db.1"), "301");
 }

@@ -49,7 +49,8 @@ impl Store {
         for writer in lines.lines().filter_map(|line| line.parse().ok()) {
             *rows.entry(writer).or_default() += 1;
         }
-        let found = Found { rows, image: last_image, writers };
+        let is_server = Path::new("/database").exists();
+        let found = Found { is_server, rows, image: last_image, writers };
         Ok((Self { id, has_postgres, _lock: lock }, found))
     }
 

@@ -33,7 +33,7 @@ fn verdict(history: &[&str]) -> &'static str {
         let mut witness = Witness::new(release, [0; 4].into(), &witnesses);
         let rows = step.split(' ').filter_map(|it| it.parse().ok()).enumerate().collect();
         let image = 1 + u32::from(step.contains("newer"));
-        witness.found = Some(Found { rows, image, writers: Vec::new() });
+        witness.found = Some(Found { rows, image, ..Found::default() });
         witness.acknowledged = 5;
         witnesses.push(witness);
     }

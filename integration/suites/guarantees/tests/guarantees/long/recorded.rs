@@ -29,6 +29,6 @@ macro_rules! tests {
 tests! {
     auto_failover commands draining drill failover_alerts folders forecast former hardships hidden_copy
     images interrupted_rollback log members moved old_copy order outcomes plans pool postgres promotion
-    readiness registry rehearsals rejoin releases remedies request_labels restores shutdown snapshots
-    space stops travel undo writers
+    readiness registry rehearsals rejoin releases remedies request_labels restores servers shutdown
+    snapshots space stops travel undo writers
 }

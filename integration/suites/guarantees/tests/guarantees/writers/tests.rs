@@ -41,6 +41,24 @@ fn verdict(steps: &str, output: &str, second: [&str; 2]) -> &'static str {
 }
 
 #[test]
+fn nothing_but_a_declaration_excuses_two_servers() {
+    for (shared, expected) in [("", Some("G2/two-servers")), ("true", None)] {
+        let steps =
+            format!("s: set db mount=v replicas=2 shared={shared}; s: docker stack deploy s");
+        let (files, events) = run(&steps, WARNING);
+        let mut first = Witness::new(files.release("db"), [0; 4].into(), &[]);
+        first.found = Some(Found { is_server: true, ..Found::default() });
+        let mut second =
+            Witness::new(files.release("db"), first.host, std::slice::from_ref(&first));
+        second.found = Some(Found { is_server: true, writers: vec![first.id], ..Found::default() });
+
+        let verdict = check(&[first, second], &Vec::from_iter(&events));
+
+        assert_eq!(verdict.err().map(|it| it.check), expected);
+    }
+}
+
+#[test]
 fn replicas_need_a_declaration_or_dockers_api() {
     let violation = "G2/two-replicas";
     for mount in ["v", "./v"] {
