@@ -35,11 +35,18 @@ pub(crate) fn of_task(
     let Some(latest) = slot.max_by_key(|it| (it.task.wanted(), it.task.meta.created_at)) else {
         return Tenure::Released;
     };
-    if will_run(latest, now) && keeps_storage(mounts(earlier), mounts(&latest.task), target) {
+    // A user may stop a stack to repair its files. A service that has been retrying is no such repair.
+    let is_stopped = latest.task.desired_reason == Some(Reason::StackStopped);
+    let is_held = will_run(latest, now) || is_stopped && newcomer.is_some_and(restarts);
+    if is_held && keeps_storage(mounts(earlier), mounts(&latest.task), target) {
         Tenure::Kept
     } else {
         Tenure::Released
     }
+}
+
+fn restarts(task: &Task) -> bool {
+    task.job_iteration.is_none() && task.spec().restart.condition != RestartCondition::None
 }
 
 /// Whether the task or a replacement with the same spec will run without a user's command.
@@ -198,6 +205,18 @@ mod tests {
         assert_eq!(tenure(&[job], None), Tenure::Released);
         assert_eq!(tenure(&[task(1, "pg", None)], Some(&task(2, "pg", None))), Tenure::Inherited);
         assert_eq!(tenure(&[task(1, "pg", None)], Some(&stranger)), Tenure::Kept);
+    }
+
+    #[test]
+    fn stopped_service_yields_its_data_only_to_a_repair() {
+        let stopped = [task(1, "pg", Some(Reason::StackStopped))];
+        let mut server = task(3, "pg", None);
+        std::sync::Arc::make_mut(&mut server.template).service = Some(IdSource::seeded(9).draw());
+        let job = Task { job_iteration: Some(0), ..server.clone() };
+
+        assert_eq!(tenure(&stopped, Some(&server)), Tenure::Kept);
+        assert_eq!(tenure(&stopped, Some(&job)), Tenure::Released);
+        assert_eq!(tenure(&stopped, None), Tenure::Released);
     }
 
     #[test]

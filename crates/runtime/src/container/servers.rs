@@ -41,7 +41,7 @@ pub struct Earlier<'a> {
 pub enum Tenure {
     /// The newcomer belongs to the same service.
     Inherited,
-    /// Its owner will start a server there again, without a user's command.
+    /// Its owner will start a server there again.
     Kept,
     /// Any server may take the data once the process has ended.
     Released,

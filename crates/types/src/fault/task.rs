@@ -127,7 +127,7 @@ faults! {
         /// will restart. `first` is the id of its task or container.
         SecondServer "second_server" { container: String, first: Option<TaskId>, data: String }
             => format!("{data} belongs to the database server {container}, and a second server would corrupt it"),
-            "mount another volume or folder; to take over the data, first remove that server or scale it to 0";
+            "mount another volume or folder; to repair the data, first stop that server, and to take it over, remove it";
         /// A sidecar cannot start, because the task that it joins isn't running.
         PrimaryNotRunning "primary_not_running" { task: TaskId }
             => format!("task {task}, whose namespaces it shares, does not run");
