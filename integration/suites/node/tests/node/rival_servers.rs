@@ -15,10 +15,9 @@ fn redis_node() -> Node {
     let node = Node::founded();
     let config = Config { healthcheck: Vec::new(), ..App::Redis.config() };
     let bare = Config { volumes: Vec::new(), ..config.clone() };
+    let trees = App::Redis.trees().unwrap();
     for (name, config) in [("redis:7", config), ("fork:8", bare)] {
-        node.load(
-            &Image::build(name, &config, App::Redis.trees().unwrap(), Layers::Plain).unwrap(),
-        );
+        node.load(&Image::build(name, &config, trees.clone(), Layers::Plain).unwrap());
     }
     let data = node.dir().join("data");
     fs::create_dir(&data).unwrap();
@@ -96,6 +95,11 @@ fn story_server_keeps_its_data_through_a_crash_and_a_reboot_until_it_is_removed(
     node.reboot();
     let _ = node.history_when("db is back", "shop_db", |it| it.len() > 2 && it[0].runs());
     assert_eq!(redis(&node, "shop_db.1", "get key"), "2");
+    let _ = node.swarm(&["stack", "stop", "shop"]).ok();
+    let last_try = node.history("newcomer")[0].id.clone();
+    let _ = node.history_when("it tries twice more", "newcomer", |tasks| {
+        tasks.iter().take(3).all(|it| it.id != last_try)
+    });
     assert!(!has_newcomer_run(&node));
 
     let _ = node.swarm(&["service", "rm", "shop_db"]).ok();
@@ -113,14 +117,18 @@ fn no_client_starts_a_second_server_and_helpers_run_beside_the_first() {
     let run = format!("run --network none -v {mount}");
     let script = ["-c", "cd /data && exec redis-server --port 6380"];
     let second = "db: {image: 'fork:8', volumes: ['./link:/data']";
+    let first = &node.running("shop_db", 1)[0].id;
 
+    let stack = deploy(&node, "stack deploy -c compose.yaml other", second, "1h");
+    // Otherwise the managers would refuse the next service.
+    let _ = node.swarm(&["stack", "rm", "other"]).ok();
     for ran in [
-        deploy(&node, "stack deploy -c compose.yaml other", second, "1h"),
+        stack,
         node.swarm(&["service", "create", "--name", "copy", "--mount", &bind, "fork:8"]),
         node.swarm(&["run", "--network", "none", "-v", &mount, "fork:8"]),
         node.docker(&format!("{run} redis:7"), &[]),
         node.docker(&format!("{run} --entrypoint sh fork:8"), &script),
-        node.docker(&format!("{run} --pid container:shop_db.1 fork:8 --port 6380"), &[]),
+        node.docker(&format!("{run} --pid container:{first} fork:8 --port 6380"), &[]),
     ] {
         assert!(ran.code != Some(0) && ran.stderr.contains(FIRST), "{ran}");
     }
@@ -168,6 +176,9 @@ fn server_starts_after_an_upgrade_job_that_has_the_images_command() {
                     depends_on: {upgrade: {condition: service_completed_successfully}}";
 
     let _ = deploy(&node, "up -p shop --yes", services, "1h").ok();
+    let _ = node.swarm(&["stack", "stop", "shop"]).ok();
+    let next = services.replace("restart: 'no'", "restart: 'no', environment: [TO=9]");
+    let _ = deploy(&node, "up -p shop --yes", &next, "1h").ok();
 
     assert_eq!(redis(&node, "shop_db.1", "ping"), "PONG");
 }
