@@ -117,18 +117,20 @@ fn no_client_starts_a_second_server_and_helpers_run_beside_the_first() {
     let run = format!("run --network none -v {mount}");
     let script = ["-c", "cd /data && exec redis-server --port 6380"];
     let second = "db: {image: 'fork:8', volumes: ['./link:/data']";
-    let first = &node.running("shop_db", 1)[0].id;
 
     let stack = deploy(&node, "stack deploy -c compose.yaml other", second, "1h");
     // Otherwise the managers would refuse the next service.
     let _ = node.swarm(&["stack", "rm", "other"]).ok();
+    let sidecar = format!("service create --name side --pid service:shop_db --mount {bind} fork:8");
+    let sidecar = node.swarm(&Vec::from_iter(sidecar.split(' ')));
+    let _ = node.swarm(&["service", "rm", "side"]).ok();
     for ran in [
         stack,
+        sidecar,
         node.swarm(&["service", "create", "--name", "copy", "--mount", &bind, "fork:8"]),
         node.swarm(&["run", "--network", "none", "-v", &mount, "fork:8"]),
         node.docker(&format!("{run} redis:7"), &[]),
         node.docker(&format!("{run} --entrypoint sh fork:8"), &script),
-        node.docker(&format!("{run} --pid container:{first} fork:8 --port 6380"), &[]),
     ] {
         assert!(ran.code != Some(0) && ran.stderr.contains(FIRST), "{ran}");
     }
