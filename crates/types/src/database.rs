@@ -52,6 +52,9 @@ const PROMETHEUS: u16 = 9090;
 /// The ports of Redis and Elasticsearch. Their images may declare no `VOLUME`, but call their folder `data`.
 const PORTS_WITH_DATA_FOLDER: &[u16] = &[6379, 9200];
 
+/// With this variable, the image `pgautoupgrade` keeps the command `postgres`, but is a job that each release repeats.
+const UPGRADE_ONLY: &str = "PGAUTO_ONESHOT=yes";
+
 /// Names of folders that servers may share, or that hold nothing of their data.
 const AUXILIARY_NAMES: &[&str] = &[
     "certs", "conf", "conf.d", "configdb", "dumps", "log", "logs", "scripts", "secrets", "sockets",
@@ -156,6 +159,9 @@ impl Server {
         targets: impl IntoIterator<Item = &'t str>,
     ) -> Option<Self> {
         if !image.is_database() || !command.starts_server(image) {
+            return None;
+        }
+        if env.iter().any(|it| it == UPGRADE_ONLY) {
             return None;
         }
         let mut folders = command.data_folders();

@@ -160,6 +160,14 @@ fn mount_that_is_called_data_stands_for_a_missing_volume() {
 }
 
 #[test]
+fn upgrade_job_is_a_helper() {
+    let image = image(&["/data"], &[5432]);
+
+    assert!(server(&image, "", "PGAUTO_ONESHOT=yes").is_none());
+    assert!(server(&image, "", "PGAUTO_ONESHOT=no").is_some());
+}
+
+#[test]
 fn rivals_have_a_databases_port_in_common() {
     let of = |ports: &[u16]| server(&image(&["/data"], ports), "", "");
 
