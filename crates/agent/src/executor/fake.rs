@@ -53,6 +53,8 @@ pub(crate) struct World {
     pub(crate) scheme: Scheme,
     /// How long other nodes keep sending new connections to a task that stops.
     pub(crate) drain: Duration,
+    /// How long the cleanup after an exit takes.
+    pub(crate) cleanup: Duration,
     /// Tasks with an attached client.
     pub(crate) clients: BTreeSet<TaskId>,
     /// Tasks that ignore the stop signal and end only by SIGKILL.
@@ -171,6 +173,8 @@ impl Executor for Fake {
     }
 
     async fn release(&self, _: &Task, _: Exit) -> Result<(), ExecError> {
+        let cleanup = self.0.borrow().cleanup;
+        sleep(cleanup).await;
         Ok(())
     }
 

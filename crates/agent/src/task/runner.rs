@@ -338,10 +338,13 @@ impl<E: Executor> Runner<E> {
                 self.start(task).await.unwrap_or_else(|error| self.refused("start", error))
             }
             Call::Wait => match self.watch(task).await {
-                Ok(Seen::Exited(exit)) => match self.restart_in_place(task, Some(exit)).await {
-                    Some(restarted) => restarted,
-                    None => self.release(task, exit).await,
-                },
+                Ok(Seen::Exited(exit)) => {
+                    self.report_exit(task);
+                    match self.restart_in_place(task, Some(exit)).await {
+                        Some(restarted) => restarted,
+                        None => self.release(task, exit).await,
+                    }
+                }
                 Ok(Seen::Healthy) if self.status.state == TaskState::Running => {
                     self.revised(|status| {
                         status.unhealthy = false;
@@ -422,6 +425,16 @@ impl<E: Executor> Runner<E> {
         } else {
             self.revised(note)
         })
+    }
+
+    /// Reports the exit ahead of the terminal state. On a busy host the cleanup in between can outlast the
+    /// monitor period, and the managers would accept a release whose task is dead.
+    fn report_exit(&self, task: &Task) {
+        if self.status.state == TaskState::Running && task.job_iteration.is_none() {
+            let revision = self.status.revision.saturating_add(1);
+            let status = TaskStatus { revision, has_exited: true, ..self.status.clone() };
+            self.reporter.observe(self.task, self.with_readiness(status));
+        }
     }
 
     async fn release(&self, task: &Task, exit: Exit) -> Done {
@@ -540,6 +553,7 @@ impl<E: Executor> Runner<E> {
             fault: None,
             applied_at: ClusterTime::default(),
             stopping: false,
+            has_exited: false,
             unhealthy: false,
             ..self.status.clone()
         };

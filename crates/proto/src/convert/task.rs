@@ -52,6 +52,7 @@ mirror!(TaskStatus {
     warnings: faults,
     interruption: maybe_word,
     lease_index: same,
+    has_exited: same,
     restarts: same,
 } as { at_ns = at: time, applied_at_ns = applied_at: time });
 mirror!(ReadinessStatus { passes: same, is_stale: same, transitions: same } as { changed_at_ns = changed_at: time });

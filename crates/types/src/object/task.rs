@@ -420,6 +420,8 @@ pub struct TaskStatus {
     pub lease_index: u64,
     /// How often its node has restarted the process while no manager answered. `message` says why.
     pub restarts: u32,
+    /// The process has exited, and its node cleans up before it reports the task's end.
+    pub has_exited: bool,
 }
 
 /// A reason for the end of a task that neither its program nor the managers have caused.
@@ -468,7 +470,7 @@ impl TaskStatus {
     /// True if the task runs, and passes its health check if it has one.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.state == TaskState::Running && !self.stopping && !self.unhealthy
+        self.state == TaskState::Running && !self.stopping && !self.unhealthy && !self.has_exited
     }
 
     /// True if the process has ended, and waits for a restart in place. Only its own node shows that.

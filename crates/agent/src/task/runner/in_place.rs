@@ -1,6 +1,6 @@
 //! Restarts the process of a task while no manager can replace the task.
 //!
-//! A terminal state is final, so the runner first tests the managers with a report that changes nothing.
+//! A terminal state is final, so the runner first tests the managers with a report in the same state.
 //! If they commit it, the task ends as usual. An order to stop and the end of the lease cancel the
 //! restart, as they cancel every step.
 

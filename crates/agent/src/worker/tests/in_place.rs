@@ -85,6 +85,25 @@ async fn task_ends_if_the_managers_answer_or_stop_it_during_the_delay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn exit_is_reported_before_a_slow_cleanup_and_forgotten_after_a_restart() {
+    for (restartable, expected) in [(false, TaskState::Failed), (true, TaskState::Running)] {
+        let task = plain(1);
+        let mut bench = Bench::new(World { restartable, cleanup: 20 * SECOND, ..World::default() });
+        bench.assign(&[&task]).await;
+        bench.reached(&task, TaskState::Running).await;
+
+        bench.fake.set(&task, Container::Ended(1));
+        sleep(SECOND / 10).await;
+        let early = bench.reporter.status(task.id).unwrap();
+        sleep(30 * SECOND).await;
+        let late = bench.reporter.status(task.id).unwrap();
+
+        assert_eq!((early.state, early.is_healthy()), (TaskState::Running, false));
+        assert_eq!((late.state, late.is_healthy()), (expected, restartable));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn unhealthy_process_is_restarted_and_gets_its_start_period_again() {
     let task = plain(1);
     let probe = Some(Probed::Passed { output: String::new() });

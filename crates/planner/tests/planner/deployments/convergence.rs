@@ -126,6 +126,21 @@ fn failure_in_the_monitor_period_is_reported_with_the_next_task() {
 }
 
 #[test]
+fn task_whose_process_has_exited_does_not_pass_the_monitor_period() {
+    let mut command = Command::create("web:1", |_| {});
+    command.rig.pass(1);
+    let task = command.rig.world.wanted_in(command.id, 1);
+    let revision = task.status.revision + 1;
+    let status = TaskStatus { revision, has_exited: true, ..task.status.clone() };
+    command.rig.world.observe(task.id, status).unwrap();
+
+    command.rig.pass(10);
+
+    let seen = command.look();
+    assert_eq!((seen.state, seen.running), (Pending, 1));
+}
+
+#[test]
 fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
     use RestartCondition::{Any, None};
     let one = ServiceMode::Replicated { replicas: 1 };

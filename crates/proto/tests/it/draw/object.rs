@@ -141,7 +141,7 @@ fields! {
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus {
         state, at, message, fault, container, ports, applied_at, stopping, unhealthy, revision, warnings,
-        interruption, lease_index, restarts, readiness
+        interruption, lease_index, restarts, has_exited, readiness
     }
     ContainerStatus {
         id, pid, exit_code, out_of_memory, image_id, image

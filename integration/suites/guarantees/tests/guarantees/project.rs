@@ -266,7 +266,10 @@ impl Project {
         let name = &release.service;
         let project = format!("${{PROJECT:-{}}}", self.folder());
         let number = |key: &str| service[key].parse::<u32>().unwrap();
-        let update = json!({"order": service["order"], "monitor": "2s"});
+        // On a busy machine, a witness can take seconds to reach its crash. The crash ends the watch.
+        let monitor = if release.mode.fails_at_once() { "30s" } else { "2s" };
+        let update = json!({"order": service["order"], "monitor": monitor});
+        let rollback = json!({"order": service["order"], "monitor": "2s"});
         let mut json = json!({
             "environment": {
                 "PROJECT": project, "SERVICE": name, "VALUE": release.value,
@@ -278,7 +281,7 @@ impl Project {
                 "replicas": number("replicas"),
                 "restart_policy": {"condition": service["restart"], "delay": "1s"},
                 "update_config": update,
-                "rollback_config": update,
+                "rollback_config": rollback,
             },
         });
         for (key, value) in service.iter().filter(|(_, value)| !value.is_empty()) {
