@@ -25,9 +25,7 @@
 //! | `fit` | whether a node can run a task |
 //! | `proxy` | the proxy's service, the status of routes, and request counts |
 //! | `stack_removal` | the order in which the services of a stack are removed |
-//! | `restore` | the data of a cluster that is restored from a backup |
-//! | `volumes` | where data is, and its moves, backups and failovers |
-//! | `fork` | stacks that start on copies of another stack's data |
+//! | `data` | volumes and host folders: where they are, who writes them, and their moves, backups, failovers and forks |
 //! | `allocate` | subnets, addresses and ports |
 //! | `schedule` | the scheduler: a node for each task |
 //! | `review` | conflicts of a changed spec |
@@ -90,22 +88,20 @@
 
 mod admission;
 mod allocate;
+mod data;
 mod deployment;
 mod facts;
 mod fit;
-mod fork;
 mod orchestrate;
 mod plan;
 mod problems;
 mod proxy;
 mod rehearsal;
-mod restore;
 mod review;
 mod round;
 mod schedule;
 mod stack_removal;
 mod timeline;
-mod volumes;
 
 pub use admission::image_metadata::{ImageReadings, images_to_read};
 pub use admission::refusal::{InvalidRequest, RequestConflict, TemplateFault, UnsupportedRequest};
@@ -115,6 +111,30 @@ pub use admission::{
     authorize_write, retry_warnings,
 };
 pub use allocate::default_mtu;
+pub use data::cluster_restore::{
+    RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
+    catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,
+    unsaved_data,
+};
+pub use data::copies::pool::{departures, log_awaits_stop, pending_conversions};
+pub use data::copies::recovery::{left_writes_warning, lost_with};
+pub use data::data_refusal::{DiscardRefusal, ImageVolumeRefusal};
+pub use data::fork::refusal::ForkRefusal;
+pub use data::images::automatic::export_warnings;
+pub use data::operations::failover::automatic::delay_failovers;
+pub use data::operations::refusal::OperationRefusal;
+pub use data::placement::members::{check_per_node, check_reset};
+pub use data::policy::history::history_policies;
+pub use data::policy::history_status::{HistoryStatus, history_statuses};
+pub use data::refusal::{VolumeRefusal, WriterRefusal};
+pub use data::{
+    JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
+    adopted_copies, announced_pauses, cancel_operation, check_orphaned_writer,
+    check_volume_writers, forget_volume, image_volumes, missing_repository, moved_copies,
+    obsolete_copies, recovery_advice, release_volume, removal_caveat, report_job,
+    repository_refusal, review_volumes, scope_change, start_operation, tied_services,
+    update_labels, volume_jobs, volume_statuses,
+};
 pub use deployment::refusal::{
     DeployConflict, FolderRefusal, ImageRefusal, NoTarget, RunStateBlocker, RunningMigration,
 };
@@ -130,7 +150,6 @@ pub use facts::sidecar_refusal::SidecarRefusal;
 pub use facts::sidecars::review_sidecars;
 pub use facts::size_error::{Excess, SizeError};
 pub use facts::slots::TaskCounts;
-pub use fork::refusal::ForkRefusal;
 pub use orchestrate::desired::replaced_tasks;
 pub use plan::disruption::{OverBudget, check_disruption, drain_members};
 pub use plan::{MAX_CHANGES, Plan, Why};
@@ -147,36 +166,13 @@ pub use rehearsal::start::{
 };
 pub use rehearsal::verification::schedule::due_verification;
 pub use rehearsal::verification::{Verification, verifications};
-pub use restore::{
-    RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
-    catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,
-    unsaved_data,
-};
 pub use review::conflicts::{ConflictPolicy, check_heartbeat};
 pub use review::refusal::SpecConflict;
 pub use review::route_auth::closed_routes;
 pub use review::scheduled_jobs::check_scheduled_job;
-pub use review::writers::check_rotation_writers;
+pub use review::second_writer::check_rotation_writers;
 pub use round::dirty::{Dirty, Scope};
 pub use round::{plan, round};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use stack_removal::{StackBusy, remove_stack};
 pub use timeline::{ChoiceError, ChoiceRequest, choose_states, repositories_to_read};
-pub use volumes::automatic::export_warnings;
-pub use volumes::data_refusal::{DiscardRefusal, ImageVolumeRefusal};
-pub use volumes::history::history_policies;
-pub use volumes::history_status::{HistoryStatus, history_statuses};
-pub use volumes::members::{check_per_node, check_reset};
-pub use volumes::operations::auto_failover::delay_failovers;
-pub use volumes::operations::refusal::OperationRefusal;
-pub use volumes::pool::{departures, log_awaits_stop, pending_conversions};
-pub use volumes::recovery::{left_writes_warning, lost_with};
-pub use volumes::refusal::{VolumeRefusal, WriterRefusal};
-pub use volumes::{
-    JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
-    adopted_copies, announced_pauses, cancel_operation, check_orphaned_writer,
-    check_volume_writers, forget_volume, image_volumes, missing_repository, moved_copies,
-    obsolete_copies, recovery_advice, release_volume, removal_caveat, report_job,
-    repository_refusal, review_volumes, scope_change, start_operation, tied_services,
-    update_labels, volume_jobs, volume_statuses,
-};

@@ -4,7 +4,7 @@
 //!
 //! | step | looks at | file |
 //! |---|---|---|
-//! | rewriting | each submitted spec of a fork | [`crate::fork`] |
+//! | rewriting | each submitted spec of a fork | [`crate::data::fork`] |
 //! | sizes | each submitted spec | [`crate::facts::size_limits`] |
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
 //! | image metadata | each submitted spec | `image_metadata` |
@@ -40,6 +40,9 @@ pub use rights::authorize_write;
 pub use spec::{Submitted, admit_spec};
 
 use crate::admission::refusal::{InvalidRequest, RequestConflict, UnsupportedRequest};
+use crate::data::copies::pool::{departures, log_changes};
+use crate::data::operations::release_point;
+use crate::data::writers::written;
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
@@ -47,9 +50,6 @@ use crate::deployment::{
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
-use crate::volumes::operations::release_point;
-use crate::volumes::pool::{departures, log_changes};
-use crate::volumes::writers::written;
 use image_metadata::ImageReadings;
 use write::Write;
 

@@ -6,12 +6,12 @@ use swarm_types::update::NotUpdatable;
 use swarm_types::validate::Invalid;
 
 use super::Rejection;
+use crate::data::fork::refusal::ForkRefusal;
+use crate::data::operations::refusal::OperationRefusal;
 use crate::deployment::refusal::RunningMigration;
 use crate::facts::size_error::{Excess, SizeError};
-use crate::fork::refusal::ForkRefusal;
 use crate::review::refusal::SpecConflict;
 use crate::stack_removal::StackBusy;
-use crate::volumes::operations::refusal::OperationRefusal;
 
 /// Why a submission is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -12,18 +12,18 @@ use swarm_types::{Change, Expect, Expected, IdSource, ObjectId, OperationId, Vol
 
 use super::refusal::{InvalidRequest, RequestConflict};
 use super::{AdmissionContext, Rejection, check_deployment, screen};
+use crate::data::VolumeDecision;
+use crate::data::images::automatic::{Ephemeral, WHY_EPHEMERAL};
+use crate::data::images::newer_tasks;
+use crate::data::operations::empty_volume;
+use crate::data::operations::restore::{RestoreRequest, kept_for, start_restore};
+use crate::data::placement::group::VolumeGroup;
+use crate::data::writers::{WHY_UNTRACKED, untracked_in};
 use crate::deployment::jobs::no_migration_runs;
 use crate::deployment::restore::plan_specs;
 use crate::deployment::{DeployPlan, is_stack_stopped};
 use crate::facts::stack::newest;
 use crate::stack_removal;
-use crate::volumes::VolumeDecision;
-use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL};
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::images::newer_tasks;
-use crate::volumes::operations::empty_volume;
-use crate::volumes::operations::restore::{RestoreRequest, kept_for, start_restore};
-use crate::volumes::writers::{WHY_UNTRACKED, untracked_in};
 
 /// Maximum number of volumes in one restore. One log entry must hold their switch.
 const MAX_VOLUMES: usize = 128;

@@ -16,10 +16,10 @@ use swarm_types::{IdSource, Service, defaults};
 
 use super::refusal::{InvalidRequest, UnsupportedRequest};
 use super::{AdmissionContext, Rejection, Submission};
+use crate::data::fork::files::{rewrite_service, rewrite_stack};
+use crate::data::fork::refusal::ForkRefusal;
 use crate::facts::size_error::SizeError;
 use crate::facts::size_limits;
-use crate::fork::files::{rewrite_service, rewrite_stack};
-use crate::fork::refusal::ForkRefusal;
 use crate::review::effect::is_scaled_down;
 
 /// A kind of spec that deployers submit.

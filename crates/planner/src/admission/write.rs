@@ -9,16 +9,16 @@ use swarm_types::{Change, Expect, Expected, Network, NetworkId, ObjectId, Servic
 
 use super::refusal::{RequestConflict, UnsupportedRequest};
 use super::{AdmissionContext, Rejection, screen};
+use crate::data::images::downgrade::Downgrade;
+use crate::data::images::{
+    order_again, release_warning, return_warning, unrecorded_return_warning,
+};
+use crate::data::policy::declaration::Declarer;
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{DeployPlan, is_revival, is_stack_stopped, stays_stopped};
 use crate::orchestrate::service_rollback::ServiceRollback;
 use crate::review::conflicts;
 use crate::review::refusal::SpecConflict;
-use crate::volumes::declaration::Declarer;
-use crate::volumes::downgrade::Downgrade;
-use crate::volumes::images::{
-    order_again, release_warning, return_warning, unrecorded_return_warning,
-};
 
 /// The changes of one object, before their review.
 pub(super) struct Write {

@@ -13,9 +13,9 @@ use swarm_types::{
 };
 
 use super::address::take_all;
+use crate::data::placement::folders::Home;
 use crate::facts::constraint::has_node;
 use crate::plan::builder::{Missing, PendingTask, PlanBuilder, TargetGroup};
-use crate::volumes::folders::Home;
 
 /// Allocates for the tasks of a service in state NEW.
 pub(crate) fn tasks(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) {

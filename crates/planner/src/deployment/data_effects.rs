@@ -9,14 +9,14 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::volume_policy::{Retention, VolumePolicy};
 use swarm_types::{Service, Task, TaskState, Volume};
 
+use crate::data::copies::pool::{log_awaits_stop, pending_conversions};
+use crate::data::placement::group::VolumeGroup;
+use crate::data::placement::members::{has_data, planned_volumes};
+use crate::data::policy::protection::Protection;
+use crate::data::writers::{Data, written, written_in};
 use crate::facts::mounts::{concurrency, users_of};
 use crate::facts::sidecars::chain;
 use crate::orchestrate::surplus_members;
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::members::{has_data, planned_volumes};
-use crate::volumes::pool::{log_awaits_stop, pending_conversions};
-use crate::volumes::protection::Protection;
-use crate::volumes::writers::{Data, written, written_in};
 
 /// The effects of the planned `objects`, which lead from `view` to `after`.
 pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -> Vec<DataEffect> {

@@ -25,17 +25,17 @@ use super::replaced_binds::BindRestarts;
 use super::restarts::{keeps_replicas, restarts_with};
 use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
+use crate::data::fork;
+use crate::data::images::downgrade::Downgrade;
+use crate::data::images::{order_again, release_warning};
+use crate::data::operations::migration_guard;
+use crate::data::policy::declaration::Declarer;
 use crate::facts::known_image::is_paused_unread;
 use crate::facts::one_shot::{is_cancelled, is_migration, is_undone};
 use crate::facts::slots::{ServiceSlots, has_stopped_slot};
 use crate::facts::stack::{is_same_release, newest, services_of};
-use crate::fork;
 use crate::review::conflicts::ConflictPolicy;
 use crate::review::refusal::SpecConflict;
-use crate::volumes::declaration::Declarer;
-use crate::volumes::downgrade::Downgrade;
-use crate::volumes::images::{order_again, release_warning};
-use crate::volumes::operations::migration_guard;
 
 /// A service of the compose files, with the stored service of the same name.
 struct Candidate<'a> {

@@ -14,8 +14,8 @@ use swarm_types::text::nearest_name;
 
 use super::DeployError;
 use super::refusal::{DeployConflict, did_you_mean};
+use crate::data::placement::members::slot_numbers;
 use crate::facts::mounts::{Mounter, concurrency};
-use crate::volumes::members::slot_numbers;
 
 /// Refuses a missing volume under Compose's rules. Docker's `stack deploy` creates it, so under those rules
 /// it gets a warning. A node that is down counts with its last report.

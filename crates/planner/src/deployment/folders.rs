@@ -15,9 +15,9 @@ use swarm_types::{Change, Node, NodeId};
 
 use super::DeployError;
 use super::refusal::FolderRefusal;
+use crate::data::placement::folders::Home;
 use crate::facts::constraint;
 use crate::facts::node_names::hostname;
-use crate::volumes::folders::Home;
 
 /// The target of a move that removes the tie.
 const ANY_NODE: &str = "any";

@@ -17,17 +17,17 @@ use swarm_types::verdict::{MAX_FAILURES, PastFailure};
 use swarm_types::{ClusterTime, Service, ServiceKind, Task, TaskState};
 
 use super::crashes::Crashes;
+use crate::data::fork;
+use crate::data::operations::{migration_guard, release_point};
 use crate::facts::sidecars;
 use crate::facts::slots::eligibility::no_suitable_node;
 use crate::facts::slots::granted::Drain;
 use crate::facts::slots::{ServiceSlots, Slot, serves};
 use crate::facts::timing::is_over;
-use crate::fork;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::orchestrate::verdicts;
-use crate::volumes::operations::{migration_guard, release_point};
 
 /// The slots of a service, with their failures since a change.
 pub(super) struct Health<'v> {

@@ -8,9 +8,9 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Deployment, Node, NodeId, Service, ServiceId, TaskState};
 
 use super::previous;
+use crate::data::placement::group::VolumeGroup;
 use crate::facts::sidecars;
 use crate::fit::services::suits;
-use crate::volumes::group::VolumeGroup;
 
 /// How soon a spec may need its image.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -22,9 +22,9 @@ use swarm_types::{Node, Role, ServiceId, Volume};
 use super::images::{gets_host_access, may_take, released_spec};
 use super::refusal::DeployConflict;
 use super::{DeployError, service_of};
+use crate::data::placement::members::planned_volumes;
 use crate::facts::constraint;
 use crate::facts::stack::services_of;
-use crate::volumes::members::planned_volumes;
 
 /// An image that the stack already has for a tag.
 #[derive(Clone, Copy)]

@@ -4,10 +4,10 @@ use swarm_types::Refusal;
 use swarm_types::object::deployment::DeploymentState;
 
 use super::REVISION_LIMIT;
+use crate::data::operations::refusal::OperationRefusal;
+use crate::data::refusal::WriterRefusal;
 use crate::review::refusal::SpecConflict;
 use crate::stack_removal::StackBusy;
-use crate::volumes::operations::refusal::OperationRefusal;
-use crate::volumes::refusal::WriterRefusal;
 
 /// Why an object of a stack doesn't fit the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -21,6 +21,9 @@ use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versio
 use super::refusal::NoTarget;
 use super::run_state::is_stack_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, data_effects, declared_volumes, retention};
+use crate::data::images::downgrade::Downgrade;
+use crate::data::policy::declaration::Declarer;
+use crate::data::writers::written;
 use crate::facts::one_shot::{is_cancelled, is_undone};
 use crate::facts::sidecars::chain;
 use crate::facts::slots::ServiceSlots;
@@ -29,9 +32,6 @@ use crate::orchestrate::desired::replaced_tasks;
 use crate::orchestrate::first_run::corrected_kind;
 use crate::review::conflicts::{Conflict, ConflictPolicy, Review, review};
 use crate::review::effect::{Effect, Files};
-use crate::volumes::declaration::Declarer;
-use crate::volumes::downgrade::Downgrade;
-use crate::volumes::writers::written;
 
 /// The changes of one stack that will be written together.
 pub(crate) struct Release<'v> {

@@ -31,6 +31,8 @@ use super::release::Release;
 use super::rollback::{Resolved, RollbackRequest, draft_resolved, earlier_spec};
 use super::rollback_rules::keeps_image;
 use super::{DeployError, DeployPlan, DeploymentOrigin, service_of};
+use crate::data::VolumeDecision;
+use crate::data::operations::release_point::is_release;
 use crate::facts::known_image::known_image;
 use crate::facts::one_shot::is_undone;
 use crate::facts::slots::ServiceSlots;
@@ -39,8 +41,6 @@ use crate::plan::builder::PlanBuilder;
 use crate::review::conflicts::ConflictPolicy;
 use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
-use crate::volumes::VolumeDecision;
-use crate::volumes::operations::release_point::is_release;
 
 /// An upper bound for the time between a release's write and its restore point.
 const MAX_POINT_DELAY: Duration = Duration::from_secs(60);

@@ -31,11 +31,11 @@ use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
 use super::rollback_rules::keep_addresses;
 use super::{DeployError, DeploymentOrigin, declarations, old_secrets, previous, service_of};
+use crate::data::images::downgrade::Downgrade;
+use crate::data::images::{order_again, return_warning, unrecorded_return_warning};
 use crate::facts::slots::ServiceSlots;
 use crate::facts::stack::{is_same_release, newest, services_of};
 use crate::review::conflicts::ConflictPolicy;
-use crate::volumes::downgrade::Downgrade;
-use crate::volumes::images::{order_again, return_warning, unrecorded_return_warning};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]

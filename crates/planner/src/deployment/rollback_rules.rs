@@ -9,8 +9,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Deployment, Service};
 
 use super::service_of;
+use crate::data::images::{blocks_return, newer_tasks};
 use crate::facts::exposure::keep_narrower;
-use crate::volumes::images::{blocks_return, newer_tasks};
 
 /// Why the rollback of a deployment leaves a service on its new image; `None` if it can go back.
 pub(super) fn keeps_image(

@@ -12,11 +12,11 @@ use swarm_types::{Change, ClusterTime, Expect, Expected, ObjectId, Service, Serv
 use super::deploy::is_revival;
 use super::jobs::no_migration_runs;
 use super::refusal::RunStateBlocker;
+use crate::data::policy::backup_hook;
 use crate::facts::stack::{newest, services_of};
 use crate::review::effect::Effect;
-use crate::review::writers::beside_repairs;
+use crate::review::second_writer::beside_repairs;
 use crate::stack_removal;
-use crate::volumes::backup_hook;
 
 /// The changes that stop or start a stack, for one group.
 #[derive(Clone, Debug, Default)]

@@ -1,4 +1,4 @@
-//! The nodes that a task's volumes allow, as `volumes::placement` has found them.
+//! The nodes that a task's volumes allow, as `data::placement` has found them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,9 +17,9 @@ use swarm_types::{Service, Task, TaskState};
 
 use super::release_order::restarting_dependency;
 use super::run_state::awaited_at_start;
+use crate::data::writers::handover::awaited_holder;
 use crate::facts::sidecars::{chain, is_healthy_for_sidecars, is_live};
 use crate::plan::builder::UnmetDependency;
-use crate::volumes::holders::awaited_holder;
 
 /// Maximum number of services in a cycle of waits that is detected.
 const MAX_CYCLE: usize = 64;

@@ -15,13 +15,13 @@ use swarm_types::spec::service::{ServiceSpec, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Node, Reason, Service, Task, TaskId, TaskState, Template};
 
+use crate::data::images::refusal;
+use crate::data::writers::handover::{allows_old_spec, has_previous_spec};
 use crate::facts::constraint::Constraints;
 use crate::facts::sidecars;
 use crate::facts::slots::eligibility::{Eligibility, standing};
 use crate::facts::slots::is_proven;
 use crate::plan::builder::PlanBuilder;
-use crate::volumes::holders::{allows_old_spec, has_previous_spec};
-use crate::volumes::images::refusal;
 
 /// A service with the desired state of its tasks.
 pub(super) struct DesiredService<'a> {

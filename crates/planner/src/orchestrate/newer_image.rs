@@ -10,8 +10,8 @@ use swarm_types::{ObjectId, Reason, Service, Task};
 
 use super::roll_forward::roll_forward;
 use super::stopping::stop;
+use crate::data::images::refusal;
 use crate::plan::builder::{PlanBuilder, decided_service};
-use crate::volumes::images::refusal;
 
 /// Deals with the first task whose image was refused: stops it, or gives the service the newer image again.
 /// Returns true after such a decision. The service's tasks are then planned in the next round.

@@ -8,10 +8,10 @@ use swarm_types::spec::node::Availability;
 use swarm_types::{Expect, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
+use crate::data::placement::folders::is_left_behind;
 use crate::facts::slots::Slot;
 use crate::facts::{constraint, sidecars};
 use crate::plan::builder::PlanBuilder;
-use crate::volumes::folders::is_left_behind;
 
 /// Whether a task can stay on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,9 +9,9 @@ use swarm_state::Snapshot;
 use swarm_types::{Service, ServiceId, Task};
 
 use super::release_order::is_in_the_way;
+use crate::data::writers::storage_of_task;
 use crate::facts::slots::{ServiceSlots, serves};
 use crate::facts::stack::newest;
-use crate::volumes::writers::storage_of_task;
 
 /// Interval at which such a task looks at the successors.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -10,13 +10,13 @@ use super::occupants::{Occupants, Outgoing, Tenure};
 use super::stopping::stop;
 use super::succession::{self, New, Step};
 use super::{outage, restart_delay};
+use crate::data::placement::writes_same_copy;
 use crate::facts::constraint::has_node;
 use crate::facts::sidecars;
 use crate::facts::slots::{Slot, restart};
 use crate::facts::timing::{is_over, report_due};
 use crate::plan::builder::{PlanBuilder, decided_service, decided_task};
 use crate::schedule;
-use crate::volumes::placement::writes_same_copy;
 
 /// When a slot may get a new task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

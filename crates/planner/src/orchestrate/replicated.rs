@@ -17,12 +17,12 @@ use super::scale_down;
 use super::serve::{Served, Slots, serve};
 use super::stopping::{removal, remove};
 use crate::MAX_CHANGES;
+use crate::data::placement::members::{current_slots, record_slots};
 use crate::facts::sidecars;
 use crate::facts::slots::{Slot, slots};
 use crate::orchestrate::ended_tasks::is_over;
 use crate::plan::builder::{PlanBuilder, decided_service, decided_task};
 use crate::plan::scale_up_cursor::ScaleUpCursor;
-use crate::volumes::members::{current_slots, record_slots};
 
 /// Maximum number of ended tasks that a plan removes from one slot. An unlimited history would fill
 /// the plan and delay other services.

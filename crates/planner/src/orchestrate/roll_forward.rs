@@ -8,9 +8,9 @@ use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, ClusterTime, Service, Volume};
 
+use crate::data::images::{data_changed, refused_task};
+use crate::data::writers::program::repository;
 use crate::review::effect::Effect;
-use crate::volumes::images::{data_changed, refused_task};
-use crate::volumes::program::repository;
 
 /// Why a task of the service cannot start until a user chooses an image, with the command.
 pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<TaskFault> {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::Service;
 
+use crate::data::placement::members::SlotRank;
 use crate::facts::sidecars;
 use crate::facts::slots::{Slot, slots};
-use crate::volumes::members::SlotRank;
 
 /// Splits the slots into those that stay and those that are removed.
 ///

@@ -11,11 +11,11 @@ use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
 use super::stopping::stop;
 use super::update::Rollout;
+use crate::data::images::refusal;
+use crate::data::writers::handover::has_successor;
+use crate::data::writers::instances::Instances;
 use crate::facts::slots::Slot;
 use crate::plan::builder::{PlanBuilder, decided_service};
-use crate::volumes::holders::has_successor;
-use crate::volumes::images::refusal;
-use crate::volumes::instances::Instances;
 
 /// Result of planning the slots of a service.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -28,6 +28,7 @@ use super::occupants::Occupants;
 use super::progress::{Due, First, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
 use super::service_rollback::ServiceRollback;
+use crate::data::images::blocks_return;
 use crate::facts::constraint::unmet_constraints;
 use crate::facts::one_shot::is_migration;
 use crate::facts::slots::Slot;
@@ -37,7 +38,6 @@ use crate::plan::builder::{PlanBuilder, decided_service};
 use crate::plan::disruption::{self, broken_slots, max_parallelism};
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
-use crate::volumes::images::blocks_return;
 
 /// Progress of the replacements in all slots of a service.
 pub(super) struct Rollout {

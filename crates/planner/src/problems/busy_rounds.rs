@@ -10,9 +10,9 @@ use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL};
 use swarm_types::{NodeId, Volume};
 
 use super::volumes;
+use crate::data::copies::standby::usual_round_time;
+use crate::data::placement::group::VolumeGroup;
 use crate::facts::node_names::node_name;
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::standby::usual_round_time;
 
 /// Share of a node's time above which its rounds are reported, in percent.
 const BUSY_PERCENT: u128 = 50;

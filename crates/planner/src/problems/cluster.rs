@@ -11,8 +11,8 @@ use swarm_types::{ClusterTime, NodeId};
 use super::nodes;
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
+use crate::data::repository_refusal;
 use crate::facts::node_names::node_name;
-use crate::volumes::repository_refusal;
 
 /// The leader saves a backup at least once a day.
 const MAX_BACKUP_AGE: Duration = Duration::from_secs(25 * 3600);

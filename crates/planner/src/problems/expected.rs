@@ -19,9 +19,9 @@ use super::observations::Observations;
 use super::survived::serves;
 use super::wording::service_key;
 use crate::VolumeStatus;
+use crate::data::copies::standby::first_round_delayed_until;
+use crate::data::placement::group::VolumeGroup;
 use crate::facts::required_services::needed_by;
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::standby::first_round_delayed_until;
 
 /// Normal time for copying a volume, and for adding the next manager to a cluster that grows.
 const SETUP_TIME: Duration = Duration::from_secs(600);

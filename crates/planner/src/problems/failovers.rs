@@ -12,10 +12,10 @@ use swarm_types::{ClusterTime, Service, Volume};
 use super::volumes::{key, lost_writes_key, of_volume, standby_cause};
 use super::wording::service_fault;
 use super::{expected, nodes};
+use crate::data::fails_over_by_itself;
+use crate::data::images::automatic::accepted_loss;
+use crate::data::operations::failover::conditions::{blocker, few_managers};
 use crate::facts::node_names::hostname;
-use crate::volumes::automatic::accepted_loss;
-use crate::volumes::failover::{blocker, few_managers};
-use crate::volumes::fails_over_by_itself;
 use crate::{VolumeState, VolumeStatus};
 
 /// The warnings about the volume's past and future automatic failovers.

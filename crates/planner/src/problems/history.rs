@@ -7,7 +7,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 
 use super::observations::Observations;
 use super::{nodes, pools, volumes};
-use crate::volumes::group::VolumeGroup;
+use crate::data::placement::group::VolumeGroup;
 use crate::{HistoryStatus, VolumeStatus, history_statuses};
 
 /// Only for volumes that a service mounts, because the data of the others doesn't change.

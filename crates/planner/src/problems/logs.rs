@@ -13,7 +13,7 @@ use swarm_types::{ClusterTime, Volume};
 use super::nodes;
 use super::volumes::{key, of_volume, removal};
 use crate::VolumeStatus;
-use crate::volumes::pool::{log_awaits_stop, reported};
+use crate::data::copies::pool::{log_awaits_stop, reported};
 
 /// How long a task is healthy before its log counts as missing. A task without a check is healthy at once.
 const APPEARANCE_TIME: Duration = Duration::from_secs(30);

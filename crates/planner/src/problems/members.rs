@@ -8,12 +8,12 @@ use swarm_types::{Node, Service, Volume};
 use super::nodes;
 use super::observations::Observations;
 use super::wording::{service_fault, service_key};
+use crate::data::placement::folders::check_move;
+use crate::data::placement::group::VolumeGroup;
+use crate::data::placement::members::members_by_node;
 use crate::facts::node_names::node_name;
 use crate::fit::services::best_node_for;
 use crate::plan::disruption::{blocked_copy, exhausted};
-use crate::volumes::folders::check_move;
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::members::members_by_node;
 
 /// The warnings about the members of all services.
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {

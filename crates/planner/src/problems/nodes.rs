@@ -17,9 +17,9 @@ use swarm_types::{Node, NodeId};
 use super::observations::Observations;
 use super::wording::{fault, in_words};
 use super::{pools, space};
+use crate::data::copies::recovery::{forced_reset, is_stranded, left_writes_cost};
+use crate::data::operations::failover::conditions::is_pending;
 use crate::facts::node_names::hostname;
-use crate::volumes::failover::is_pending;
-use crate::volumes::recovery::{forced_reset, is_stranded, left_writes_cost};
 use crate::{VolumeStatus, recovery_advice};
 
 /// Maximum number of resets in the advice. The next ones appear when these are done.

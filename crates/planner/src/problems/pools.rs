@@ -11,7 +11,7 @@ use swarm_types::text::binary_size;
 use swarm_types::{Node, NodeId, Volume};
 
 use super::{nodes, space};
-use crate::volumes::pool::is_pooled;
+use crate::data::copies::pool::is_pooled;
 
 /// Bytes of old data from which a pool that no volume needs is worth a warning.
 const NOTABLE_LEFTOVERS: u64 = 256 << 20;

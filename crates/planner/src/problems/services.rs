@@ -21,6 +21,7 @@ use super::wording::{
     fault, paused_by, quoting, service_fault, service_key, update_warning, without_output,
 };
 use super::{nodes, proxy, volumes};
+use crate::data::placement::folders;
 use crate::deployment::jobs::cancellation;
 use crate::deployment::previous;
 use crate::deployment::restore::offers_data_rollback;
@@ -32,7 +33,6 @@ use crate::facts::stack::newest;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::proxy::route_status;
-use crate::volumes::folders;
 use crate::{VolumeState, VolumeStatus};
 
 /// How long a task may take to start while nothing fails: for the pull, and for the services that it

@@ -8,9 +8,9 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service, ServiceId};
 
 use super::causes::recent_switch;
+use crate::data::fails_over_by_itself;
+use crate::data::placement::group::VolumeGroup;
 use crate::facts::required_services::needed_by;
-use crate::volumes::fails_over_by_itself;
-use crate::volumes::group::VolumeGroup;
 use crate::{VolumeState, VolumeStatus};
 
 /// Turns the faults that leave all services working into warnings. Each cause in `all` must already be a root

@@ -17,11 +17,11 @@ use super::observations::Observations;
 use super::volumes;
 use super::wording::{fault, in_words};
 use crate::VolumeStatus;
+use crate::data::copies::pool::is_empty;
+use crate::data::images::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
+use crate::data::placement::group::VolumeGroup;
+use crate::data::policy::history;
 use crate::facts::mounts::{SETTINGS_FILE_ADVICE, has_writable_bind, is_socket, users_of};
-use crate::volumes::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::history;
-use crate::volumes::pool::is_empty;
 
 /// Maximum number of volumes, and of other places, that a problem names.
 const MAX_NAMED: usize = 8;

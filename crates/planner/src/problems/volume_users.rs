@@ -14,13 +14,13 @@ use super::nodes;
 use super::volumes::{export, key, of_volume, removal};
 use super::wording::fault;
 use crate::VolumeStatus;
-use crate::facts::mounts::Mounter;
-use crate::facts::slots::is_finished;
-use crate::volumes::instances::Instances;
-use crate::volumes::writers::{
+use crate::data::writers::instances::Instances;
+use crate::data::writers::{
     Data, WriterIndex, container_host, describe_several, how_to_mount, is_declared,
     on_foreign_storage, second_writer, written,
 };
+use crate::facts::mounts::Mounter;
+use crate::facts::slots::is_finished;
 
 /// Warns of data that has several writers: at most once for each volume, and for each host folder of a stack.
 pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {

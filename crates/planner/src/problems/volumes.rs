@@ -18,9 +18,9 @@ use swarm_types::{ClockReading, Volume, VolumeId};
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
 use super::{expected, failovers, logs, members, nodes, pools};
-use crate::volumes::operations::last_failure;
-use crate::volumes::pool::{is_pooled, pending_conversions};
-use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
+use crate::data::copies::pool::{is_pooled, pending_conversions};
+use crate::data::copies::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
+use crate::data::operations::last_failure;
 use crate::{VolumeState, VolumeStatus, missing_repository};
 
 /// Age of a volume until which a delay of its first standby round is normal.

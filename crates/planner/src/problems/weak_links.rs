@@ -11,8 +11,8 @@ use swarm_types::text::format_duration;
 use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL};
 
 use super::volumes::{key, of_volume};
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::members::member_of;
+use crate::data::placement::group::VolumeGroup;
+use crate::data::placement::members::member_of;
 use crate::{VolumeState, VolumeStatus};
 
 /// A warning for each such volume that a service mounts.

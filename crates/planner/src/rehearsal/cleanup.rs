@@ -11,7 +11,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::rehearsal::{Phase, Rehearsal};
 use swarm_types::{Change, ClusterTime, Expect, Volume};
 
-use crate::volumes::cancel_operation;
+use crate::data::cancel_operation;
 
 /// How long a node may take to report a copy that it completed just as its restore was cancelled.
 const REPORT_DELAY: Duration = Duration::from_secs(5);

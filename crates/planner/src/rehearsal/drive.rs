@@ -22,11 +22,11 @@ use swarm_types::{
 };
 
 use super::{cleanup, room};
+use crate::data::fork::current::may_mount;
+use crate::data::fork::names::Names;
+use crate::data::may_have_pruned;
 use crate::facts::stack::{newest, services_of};
-use crate::fork::current::may_mount;
-use crate::fork::names::Names;
 use crate::plan::builder::PlanBuilder;
-use crate::volumes::may_have_pruned;
 
 /// The longest time of a phase with a deployment. Its restore and its progress deadline normally end it sooner.
 pub(super) const ROLLOUT_LIMIT: Duration = Duration::from_secs(12 * 3600);

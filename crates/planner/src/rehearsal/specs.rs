@@ -38,13 +38,13 @@ use swarm_types::{IdSource, NetworkId, Object, Service, ServiceId, ServiceKind};
 
 use super::room::Demand;
 use crate::admission::image_metadata::ImageReadings;
+use crate::data::fork::current;
+use crate::data::fork::files::SERVICE_NAME;
+use crate::data::fork::names::Names;
 use crate::deployment::images::released_spec;
 use crate::deployment::restore::spec_at_fork;
 use crate::facts::mounts::{Mounter, TrackedMount, is_unmanaged};
 use crate::facts::stack::services_of;
-use crate::fork::current;
-use crate::fork::files::SERVICE_NAME;
-use crate::fork::names::Names;
 
 /// Number of slots of a service whose volumes are looked at.
 const MAX_SLOTS: u64 = 100;

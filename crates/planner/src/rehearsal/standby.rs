@@ -7,10 +7,10 @@ use swarm_types::ClusterTime;
 use swarm_types::fork::ForkRequest;
 use swarm_types::history::{RestoreSource, SourceKind};
 
+use crate::data::copies::standby::{reported_copy, standby_problem};
+use crate::data::fork::current;
+use crate::data::policy::history::stack_revision;
 use crate::facts::stack::newest;
-use crate::fork::current;
-use crate::volumes::history::stack_revision;
-use crate::volumes::standby::{reported_copy, standby_problem};
 
 /// Maximum age of a standby copy that stands for the current data.
 const MAX_AGE: Duration = Duration::from_secs(300);

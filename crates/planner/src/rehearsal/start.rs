@@ -18,9 +18,9 @@ use super::specs::{Selection, copied};
 use super::verification::Verification;
 use super::{room, standby};
 use crate::admission::{AdmissionContext, Submission, admit, as_proposed};
+use crate::data::fork::current;
+use crate::data::fork::names::Names;
 use crate::deployment::{DeployPlan, DeploymentOrigin};
-use crate::fork::current;
-use crate::fork::names::Names;
 use crate::review::conflicts::ConflictPolicy;
 
 /// A request to start a rehearsal.

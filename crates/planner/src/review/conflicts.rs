@@ -16,12 +16,13 @@ use swarm_types::{Change, Refusal, Service};
 use super::effect::{Effect, is_scaled_down};
 use super::refusal::SpecConflict;
 use super::scheduled_jobs::check_scheduled_job;
-use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
+use super::{fixed_addresses, hosts, left_behind, route_auth, second_writer};
+use crate::data::images::downgrade::Downgrade;
+use crate::data::placement::{folders, other_stacks};
+use crate::data::refusal::VolumeRefusal;
+use crate::data::{VolumeReview, review_declared, review_kept};
 use crate::facts::exposure::open_database_ports;
 use crate::facts::sidecars::review_sidecars;
-use crate::volumes::downgrade::Downgrade;
-use crate::volumes::refusal::VolumeRefusal;
-use crate::volumes::{VolumeReview, folders, other_stacks, review_declared, review_kept};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
@@ -131,7 +132,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
 impl Review {
     /// Refuses a second instance of a program on the same data, and warns of any other added writer.
     fn added_writers(&mut self, effect: &Effect<'_>, policy: &ConflictPolicy) {
-        for writer in writers::added(effect, &self.after, &self.changes) {
+        for writer in second_writer::added(effect, &self.after, &self.changes) {
             let is_refused = writer.is_same_program && !policy.allow_second_writer;
             let checked =
                 if is_refused { Err(writer.refusal()) } else { Ok(vec![writer.warning()]) };
@@ -172,7 +173,7 @@ impl Review {
         let name = &new.spec.annotations.name;
         let period = view.cluster().map_or(Duration::ZERO, |it| it.spec.heartbeat_period);
         for checked in [
-            crate::fork::check_service(view, spec).map_err(SpecConflict::from),
+            crate::data::fork::check_service(view, spec).map_err(SpecConflict::from),
             check_cluster_ports(view, old, spec, &policy.manager_ports),
             if policy.allow_port_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
             check_heartbeat(spec, period),

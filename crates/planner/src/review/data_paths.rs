@@ -17,10 +17,10 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::left_behind::{LeftData, Mounted, mounted, slots, stored};
+use crate::data::writers::Data;
+use crate::data::writers::program::repository;
 use crate::facts::known_image::known_image;
 use crate::facts::mounts::Mounter;
-use crate::volumes::program::repository;
-use crate::volumes::writers::Data;
 
 /// Maximum number of volumes and host paths that the warning names.
 const MAX_NAMED: usize = 3;

@@ -8,8 +8,8 @@ use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::{LoginScope, ServiceSpec};
 use swarm_types::{Change, Object, ObjectId, Refusal, Service};
 
-use crate::volumes::declaration::Declarer;
-use crate::volumes::writers::is_one_off;
+use crate::data::policy::declaration::Declarer;
+use crate::data::writers::is_one_off;
 
 /// The states before and after a group of changes.
 pub(crate) struct Effect<'v> {

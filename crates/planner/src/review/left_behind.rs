@@ -17,12 +17,12 @@ use swarm_types::{Object, Service, ServiceId};
 
 use super::data_paths::PathChange;
 use super::effect::Effect;
+use crate::data::placement::members::{has_data, planned_volumes, slot_numbers};
+use crate::data::writers::program::Likeness;
+use crate::data::writers::{Data, how_to_mount, is_one_off};
 use crate::facts::known_image::{is_paused_unread, known_image};
 use crate::facts::mounts::{Mounter, concurrency, is_socket, users_of};
 use crate::facts::stack::services_of;
-use crate::volumes::members::{has_data, planned_volumes, slot_numbers};
-use crate::volumes::program::Likeness;
-use crate::volumes::writers::{Data, how_to_mount, is_one_off};
 
 /// Data, and where a container sees it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

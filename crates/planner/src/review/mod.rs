@@ -14,4 +14,4 @@ pub(crate) mod refusal;
 pub(crate) mod rollback_rights;
 pub(crate) mod route_auth;
 pub(crate) mod scheduled_jobs;
-pub(crate) mod writers;
+pub(crate) mod second_writer;

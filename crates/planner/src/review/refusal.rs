@@ -8,10 +8,10 @@ use swarm_types::fault::RouteFault;
 use swarm_types::route::{CERTIFICATE_LABEL, HostName};
 use swarm_types::spec::network::MTU;
 
+use crate::data::fork::refusal::ForkRefusal;
+use crate::data::refusal::{VolumeRefusal, WriterRefusal};
 use crate::facts::sidecar_refusal::SidecarRefusal;
-use crate::fork::refusal::ForkRefusal;
 use crate::stack_removal::StackBusy;
-use crate::volumes::refusal::{VolumeRefusal, WriterRefusal};
 
 /// Why a valid spec doesn't fit the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

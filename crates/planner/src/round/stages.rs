@@ -11,16 +11,16 @@ use swarm_types::{ClusterTime, IdSource, NodeId, ObjectId, Service, ServiceId, T
 use super::dirty::Work;
 use super::rebalance::rebalance;
 use crate::allocate::Allocated;
+use crate::data::cluster_restore;
+use crate::data::operations::release_point;
 use crate::facts::sidecars;
 use crate::orchestrate::Filled;
 use crate::orchestrate::dependencies::{missing_primary, unmet_dependency};
 use crate::orchestrate::{evict, first_run, reap};
 use crate::plan::builder::{PlanBuilder, UnmetDependency};
 use crate::stack_removal;
-use crate::volumes::operations::release_point;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, orchestrate, proxy, rehearsal, restore, schedule,
-    volumes,
+    Dirty, Plan, Scope, allocate, data, deployment, orchestrate, proxy, rehearsal, schedule,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -53,10 +53,10 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     // What does not fit into this plan, or waits for an event.
     let mut deferred = Work::default();
     allocate_networks(&mut builder, &work, &mut deferred);
-    restore::release_devices(&mut builder);
+    cluster_restore::release_devices(&mut builder);
     let evicting = evict(&mut builder, &mut work);
     let add_specs = deployment::restore::add_specs;
-    dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes, add_specs));
+    dirty.wake_volumes(data::operations::plan(&mut builder, &work.volumes, add_specs));
     plan_services(&mut builder, &mut work, &mut deferred);
     continue_scale_ups(&mut builder, &work, &mut deferred);
     // Evictions are only known in this round. If the plan was full before all services of a node
@@ -264,7 +264,7 @@ fn plan_tasks(
         if let Some(unmet) = first_unmet_dependency(builder.view, &service) {
             builder.hold_back(id, unmet);
         }
-        volumes::holders::record(builder, &service);
+        data::writers::handover::record(builder, &service);
         // A sidecar is planned again when its primary makes progress.
         if sidecars::primary_names(&service).next().is_some() {
             builder.follow(id);

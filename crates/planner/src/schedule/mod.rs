@@ -27,6 +27,8 @@ pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
 pub(crate) use in_place::has_capacity;
 
+use crate::data::operations::failover::conditions::awaited_tasks;
+use crate::data::placement::{has_folders, may_have_volumes};
 use crate::facts::isolation;
 use crate::facts::sidecars::is_primary;
 use crate::fit::filter::{first_refusal, given, has_capacity as fits, unplaced};
@@ -34,8 +36,6 @@ use crate::fit::node_info::{NodeInfo, NodeSet, Overlap, UNUSED, Use};
 use crate::fit::requirements::Requirements;
 use crate::fit::volume_rule::TaskVolumes;
 use crate::plan::builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
-use crate::volumes::failover::awaited_tasks;
-use crate::volumes::placement::{has_folders, may_have_volumes};
 use decision_tree::{Branch, Candidate, Level};
 use failures::AvoidedNodes;
 use in_place::InPlace;

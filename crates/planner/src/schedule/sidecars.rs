@@ -9,12 +9,12 @@ use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::{Change, Reason, Task, TaskState, Template};
 
 use super::{Charges, Failures, volumes};
+use crate::data::placement::{has_folders, may_have_volumes};
 use crate::facts::mounts::Mounter;
 use crate::facts::sidecars::{self, is_healthy_for_sidecars, is_live};
 use crate::fit::services::suits;
 use crate::fit::volume_rule::{TaskVolumes, VolumeRule};
 use crate::plan::builder::{PendingTask, PlanBuilder};
-use crate::volumes::placement::{has_folders, may_have_volumes};
 
 /// Gives each sidecar its primary and that node. Returns the tasks to place. The sidecars come first,
 /// because their primaries have counted on the capacity.

@@ -11,13 +11,13 @@ use swarm_types::fault::Filter;
 use swarm_types::{Change, Expect, Expected, Node, NodeId, ObjectId, Reason, ServiceId, Template};
 
 use super::{ASSIGNED, Charges, Failures, confirm, spread, take_over};
+use crate::data::placement::members::nodes_of_others;
+use crate::data::policy::creation::new_volume;
 use crate::facts::mounts::Mounter;
 use crate::fit::filter::{first_refusal, given};
 use crate::fit::requirements::Requirements;
 use crate::fit::volume_rule::{TaskVolumes, VolumeRule};
 use crate::plan::builder::{PendingTask, PlanBuilder};
-use crate::volumes::creation::new_volume;
-use crate::volumes::members::nodes_of_others;
 
 /// Interval at which tasks try again while room is reserved. No event says that a reservation has ended.
 const RESERVATION_RETRY: Duration = Duration::from_secs(5);

@@ -24,8 +24,8 @@ use swarm_types::timeline::{
 };
 use swarm_types::{NodeId, Timestamp};
 
+use crate::data::placement::group::VolumeGroup;
 use crate::facts::stack::services_of;
-use crate::volumes::group::VolumeGroup;
 use crate::{VolumeStatus, deployment_view, volume_statuses};
 pub use error::ChoiceError;
 use release::Repeat;

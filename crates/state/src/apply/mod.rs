@@ -6,6 +6,7 @@
 mod alert;
 mod certificate;
 mod cluster;
+mod concurrent_deploys;
 mod container_names;
 mod data_hostname;
 mod deployment;
@@ -36,7 +37,6 @@ mod volume;
 mod volume_image;
 mod volume_lease;
 mod volume_operation;
-mod writers;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ pub(crate) fn group(txn: &mut Txn, group: &Group) -> Result<(), Refusal> {
     let before = has_quota.then(|| txn.tables.clone());
     let first = txn.events.len();
     changes(txn, &group.changes)?;
-    group.expect.iter().try_for_each(|expect| writers::check(txn, expect))?;
+    group.expect.iter().try_for_each(|expect| concurrent_deploys::check(txn, expect))?;
     before.map_or(Ok(()), |before| crate::quota::check(&before, &txn.tables, &txn.events[first..]))
 }
 

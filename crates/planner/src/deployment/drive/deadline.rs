@@ -10,10 +10,10 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::Step;
+use crate::data::fork;
 use crate::deployment::health::Health;
 use crate::facts::sidecars::has_yet_to_follow;
 use crate::facts::slots::granted::Drain;
-use crate::fork;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::plan::disruption::Outlook;

@@ -9,7 +9,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{ClusterTime, Volume};
 
 use super::Step;
-use crate::volumes::standby::stacks_of;
+use crate::data::copies::standby::stacks_of;
 
 /// How long after its last job a release waits for the rounds.
 const MAX_WAIT: Duration = Duration::from_secs(60);

@@ -12,6 +12,8 @@ use super::{
     EarlierSpec, is_scaled_by_hand, pause, restored, stack_failed, stays_behind, stays_removed,
     write,
 };
+use crate::data::images::successor;
+use crate::data::policy::protection::still_dropped;
 use crate::deployment::objects::ObjectChanges;
 use crate::deployment::refusal::DeployConflict;
 use crate::deployment::release::Release;
@@ -24,8 +26,6 @@ use crate::facts::stack::was_only_awaited;
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
-use crate::volumes::images::successor;
-use crate::volumes::protection::still_dropped;
 
 /// Plans the rollback of a deployment that has failed, and updates the states of its services.
 pub(in crate::deployment) fn after_failure(

@@ -14,16 +14,16 @@ use swarm_types::text::human_duration;
 use swarm_types::{Node, NodeId, Service, ServiceId, Task, Volume};
 
 use crate::Observations;
+use crate::data::copies::recovery::Recovery;
+use crate::data::operations::failover::conditions::{blocker, expected_loss};
+use crate::data::placement::group::VolumeGroup;
+use crate::data::placement::members::members_by_node;
 use crate::facts::mounts::{Mounter, is_shared_by_slots};
 use crate::facts::node_names::node_name;
 use crate::facts::required_services::{needed_by, needed_by_routes};
 use crate::fit::node_info::NodeSet;
 use crate::fit::services::group_refusal;
 use crate::plan::disruption::broken_slots;
-use crate::volumes::failover::{blocker, expected_loss};
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::members::members_by_node;
-use crate::volumes::recovery::Recovery;
 
 /// The effects if `node` died now, in addition to the nodes that are down. Takes time in proportion to
 /// the number of all tasks.

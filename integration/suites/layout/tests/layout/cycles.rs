@@ -114,7 +114,7 @@ fn modules_of_the_planner_form_no_cycle() {
 
     let graph = imports(&lib, &files);
 
-    assert!(graph["schedule"].contains("volumes"), "imports are not recognized: {graph:?}");
+    assert!(graph["schedule"].contains("data"), "imports are not recognized: {graph:?}");
     assert_eq!(cycles(graph), Graph::new(), "move what both need into a lower module");
 }
 
