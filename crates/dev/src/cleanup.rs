@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{UnmountFlags, unmount};
 use swarm_disk::mountinfo;
-use swarm_pool::Pool;
+use swarm_storage::pool::Pool;
 
 use crate::DevError;
 use crate::paths::NodePaths;

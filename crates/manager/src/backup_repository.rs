@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_transfer::restic::Root;
+use swarm_storage::transfer::restic::Root;
 use swarm_types::fault::CopyFault;
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::object::volume_job::BackupRepository;
@@ -63,7 +63,7 @@ pub(crate) async fn probe(root: &Root) -> Result<(), String> {
         Err(_) => {
             let address = repository.address().to_owned();
             let message = format!("no answer within {} s", PROBE_DEADLINE.as_secs());
-            Err(swarm_transfer::Error::Unreachable { address, message }.to_string())
+            Err(swarm_storage::transfer::Error::Unreachable { address, message }.to_string())
         }
     }
 }

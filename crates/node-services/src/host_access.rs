@@ -36,7 +36,8 @@ impl LocalNode {
         let mut exposure = self.with_local_tasks(container);
         // A spec does not show the options of a volume that was created before.
         for name in &exposure.volumes {
-            let volume = self.runtime.volume(name).await.map_err(|error| error.to_string())?;
+            let volume =
+                self.runtime.storage().volume(name).await.map_err(|error| error.to_string())?;
             if volume.is_some_and(|it| !it.options.is_empty()) {
                 exposure.settings.push(format!("volumes {name}"));
             }
@@ -105,9 +106,9 @@ impl LocalNode {
     }
 
     async fn is_volume_of_service(&self, name: &str) -> Result<bool, swarm_runtime::Error> {
-        let Some(volume) = self.runtime.volume(name).await? else { return Ok(false) };
+        let Some(volume) = self.runtime.storage().volume(name).await? else { return Ok(false) };
         let is_marked =
-            self.runtime.reported_volume(name).await?.is_some_and(|it| it.mark.is_some());
+            self.runtime.storage().reported_volume(name).await?.is_some_and(|it| it.mark.is_some());
         let users = self.runtime.volume_users().await?.remove(name).unwrap_or_default();
         let is_task = |id: &String| id.parse().is_ok_and(|id| self.containers.task(id).is_none());
         Ok(is_marked || volume.labels.contains_key(NAMESPACE_LABEL) || users.iter().any(is_task))

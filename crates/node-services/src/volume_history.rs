@@ -17,7 +17,7 @@ pub(crate) async fn list(
         Some(Subject::Stack(name)) => it.stack == *name,
         None => true,
     };
-    let all = local.runtime.history().await.map_err(|error| refused(&error))?;
+    let all = local.runtime.storage().history().await.map_err(refused)?;
     Ok(v1::ListVolumeHistoryResponse {
         snapshots: all.iter().filter(is_wanted).map(Into::into).collect(),
     })
@@ -29,6 +29,6 @@ pub(crate) async fn purge(
 ) -> Result<v1::PurgeHistoryResponse, Status> {
     let id = request.id.map(|id| field::id(&id, "id")).transpose();
     let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let purged = local.runtime.purge_history(&request.volume, id).await;
-    Ok(v1::PurgeHistoryResponse { count: purged.map_err(|error| refused(&error))? })
+    let purged = local.runtime.storage().purge_history(&request.volume, id).await;
+    Ok(v1::PurgeHistoryResponse { count: purged.map_err(refused)? })
 }

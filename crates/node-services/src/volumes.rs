@@ -8,7 +8,8 @@ use std::time::Duration;
 use swarm_proto::v1::ReleaseVolumeResponse as Released;
 use swarm_proto::v1::volumes_server;
 use swarm_proto::{RefusalCode, v1};
-use swarm_runtime::{Error, LastSnapshot, NewVolume, Status as ContainerStatus, Volume};
+use swarm_runtime::{Error, Status as ContainerStatus};
+use swarm_storage::volumes::{self, LastSnapshot, NewVolume, Volume};
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::ReportedVolume;
@@ -41,12 +42,12 @@ impl volumes_server::Volumes for Volumes {
             options: options.into_iter().collect(),
         };
         check(Kind::LocalVolume, &wanted.labels).map_err(Status::invalid_argument)?;
-        let made = self.0.runtime.create_volume(&wanted).await;
-        let volume = made.map_err(|error| match &error {
-            Error::BadVolume { name, why } => {
+        let made = self.0.runtime.storage().create_volume(&wanted).await;
+        let volume = made.map_err(|error| match error {
+            volumes::Error::BadVolume { name, why } => {
                 Status::invalid_argument(format!("create {name}: {why}"))
             }
-            _ => refused(&error),
+            error => refused(error),
         })?;
         report(&self.0, &volume).await;
         Ok(Response::new(v1::CreateLocalVolumeResponse { volume: Some(to_proto(volume)) }))
@@ -69,11 +70,11 @@ impl volumes_server::Volumes for Volumes {
 
 /// Lists the volumes with their marks and the number of their containers.
 pub(crate) async fn list(local: &LocalNode) -> Result<v1::ListLocalVolumesResponse, Status> {
-    let volumes = local.runtime.volumes().await.map_err(|error| refused(&error))?;
-    let users = local.runtime.volume_users().await.map_err(|error| refused(&error))?;
-    let mut copies = local.runtime.reported_volumes().await.map_err(|error| refused(&error))?;
-    for name in local.runtime.pool_report().unwrap_or_default().unavailable {
-        copies.extend(local.runtime.stored_volume(&name).await.map_err(|error| refused(&error))?);
+    let volumes = local.runtime.storage().volumes().await.map_err(refused)?;
+    let users = local.runtime.volume_users().await.map_err(refused)?;
+    let mut copies = local.runtime.storage().reported_volumes().await.map_err(refused)?;
+    for name in local.runtime.storage().pool_report().unwrap_or_default().unavailable {
+        copies.extend(local.runtime.storage().stored_volume(&name).await.map_err(refused)?);
     }
     let marks: BTreeMap<_, _> =
         copies.into_iter().filter_map(|it| Some((it.name, it.mark?))).collect();
@@ -135,8 +136,8 @@ async fn delete(
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     let runtime = &local.runtime;
     let name = &request.name;
-    let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
-    let copy = runtime.stored_volume(name).await.map_err(|error| refused(&error))?;
+    let volume = runtime.storage().volume(name).await.map_err(refused)?;
+    let copy = runtime.storage().stored_volume(name).await.map_err(refused)?;
     // Check first: the managers forget the volume when they release its current copy.
     let stopped = stopped_tasks(local, &users_of(local, name).await?).await;
     // Read them again: the agent may have deleted a container, and forgotten its task, in between.
@@ -155,9 +156,9 @@ async fn delete(
             with_last_snapshot(local, name, released).await?
         };
     }
-    match runtime.remove_volume_despite(name, &stopped).await {
-        Err(Error::VolumeMissing { .. }) if request.force => {}
-        removed => removed.map_err(|error| refused(&error))?,
+    match runtime.storage().remove_volume_despite(name, &stopped).await {
+        Err(volumes::Error::VolumeMissing { .. }) if request.force => {}
+        removed => removed.map_err(refused)?,
     }
     if let Some(volume) = &volume {
         report(local, volume).await;
@@ -183,7 +184,7 @@ async fn with_last_snapshot(
     release: impl Future<Output = Result<Released, Status>>,
 ) -> Result<Vec<String>, Status> {
     let purge = format!("an admin can delete it permanently with `swarm volume rm --purge {name}`");
-    let taken = local.runtime.take_last_snapshot(name).await.map_err(|error| {
+    let taken = local.runtime.storage().take_last_snapshot(name).await.map_err(|error| {
         let cause = with_causes(&error);
         Status::failed_precondition(format!(
             "cannot keep volume {name} in its history: {cause}; {purge}"
@@ -198,7 +199,7 @@ async fn with_last_snapshot(
             human_duration(period).to_lowercase(),
             id.as_str()
         ));
-    } else if let Err(error) = local.runtime.discard_history(volume, id).await {
+    } else if let Err(error) = local.runtime.storage().discard_history(volume, id).await {
         tracing::warn!(volume = name, %error, "cannot delete a needless snapshot");
     }
     Ok(released?.warnings)
@@ -206,7 +207,7 @@ async fn with_last_snapshot(
 
 /// The ids of the containers that have the volume, running or not.
 async fn users_of(local: &LocalNode, name: &str) -> Result<Vec<String>, Status> {
-    let mut users = local.runtime.volume_users().await.map_err(|error| refused(&error))?;
+    let mut users = local.runtime.volume_users().await.map_err(refused)?;
     Ok(users.remove(name).unwrap_or_default())
 }
 
@@ -348,16 +349,18 @@ async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
     })
 }
 
-pub(crate) fn refused(error: &Error) -> Status {
-    let code = match error {
-        Error::BadVolume { .. } => Code::InvalidArgument,
-        Error::VolumeMissing { .. } => Code::NotFound,
-        Error::VolumeInUse { .. } | Error::Pool(_) => Code::FailedPrecondition,
+pub(crate) fn refused(error: impl Into<Error>) -> Status {
+    use volumes::Error::{BadVolume, Pool, VolumeInUse, VolumeMissing};
+    let error = error.into();
+    let code = match &error {
+        Error::Volume(BadVolume { .. }) => Code::InvalidArgument,
+        Error::Volume(VolumeMissing { .. }) => Code::NotFound,
+        Error::Volume(VolumeInUse { .. } | Pool(_)) => Code::FailedPrecondition,
         Error::Unavailable { .. } => Code::Unavailable,
         Error::TimedOut { .. } => Code::DeadlineExceeded,
         _ => Code::Internal,
     };
-    Status::new(code, with_causes(error))
+    Status::new(code, with_causes(&error))
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ impl Daemon {
         });
         spawn_until(&tracker, &stopping, "pool upkeep", {
             let runtime = runtime.clone();
-            move || runtime.watch_pool()
+            move || runtime.storage().watch_pool()
         });
         Ok(Self {
             dir,

@@ -59,7 +59,7 @@ fn found(original: &Cluster, now: Timestamp) -> Result<Cluster, NodeError> {
 /// They have a higher generation than the original's copies. If this host joined the original, its
 /// managers would take them for newer data. A second restore would skip their volumes.
 pub(crate) async fn set_aside_copies(runtime: &Runtime) -> Vec<String> {
-    let copies = match runtime.reported_volumes().await {
+    let copies = match runtime.storage().reported_volumes().await {
         Ok(copies) => copies,
         Err(error) => {
             return vec![format!(
@@ -71,7 +71,7 @@ pub(crate) async fn set_aside_copies(runtime: &Runtime) -> Vec<String> {
     let mut messages = Vec::new();
     for copy in copies.iter().filter(|it| !is_stale_name(&it.name)) {
         let (name, Some(mark)) = (&copy.name, copy.mark) else { continue };
-        if let Err(error) = runtime.set_aside_copy(name, mark.id).await {
+        if let Err(error) = runtime.storage().set_aside_copy(name, mark.id).await {
             let why = with_causes(&error);
             messages.push(format!("volume {name} keeps the data of the drill: {why}"));
         }

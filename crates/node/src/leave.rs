@@ -115,7 +115,11 @@ pub(crate) async fn check_volumes(
     if parts.is_some_and(|it| matches!(*it.view.agent.borrow(), AgentState::Removed { .. })) {
         return Ok(());
     }
-    let copies = runtime.reported_volumes().await.map_err(NodeError::VolumesUnknown)?;
+    let copies = runtime
+        .storage()
+        .reported_volumes()
+        .await
+        .map_err(|it| NodeError::VolumesUnknown(it.into()))?;
     let mut names: Vec<String> =
         copies.into_iter().filter(may_be_current).map(|copy| copy.name).collect();
     if !names.is_empty()

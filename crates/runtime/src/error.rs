@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swarm_storage::volumes;
+
 use crate::archive::error::BadArchive;
 use crate::registry::error::RegistryError;
 
@@ -133,23 +135,9 @@ pub enum Error {
     /// The source of a bind mount does not exist on this host.
     #[error("bind source path does not exist: {}", .0.display())]
     BindSourceMissing(std::path::PathBuf),
-    /// The btrfs pool cannot be created or used.
-    #[error("{}", .0.with_advice())]
-    Pool(Box<swarm_types::fault::CopyFault>),
-    /// There is no such volume.
-    #[error("no volume {name}")]
-    VolumeMissing {
-        /// The volume.
-        name: String,
-    },
-    /// A container uses the volume; remove that one first.
-    #[error("volume {name} is in use by container {container}")]
-    VolumeInUse {
-        /// The volume.
-        name: String,
-        /// One of the containers that use it.
-        container: String,
-    },
+    /// A volume is missing, in use or invalid, or its pool cannot be used.
+    #[error(transparent)]
+    Volume(volumes::Error),
     /// A container that is giving up a volume or host path still writes to it. Start again later.
     #[error("container {container} still writes to {storage}")]
     StorageInUse {
@@ -167,14 +155,6 @@ pub enum Error {
         container: String,
         /// As in [`Self::StorageInUse`].
         storage: String,
-    },
-    /// A volume cannot be created, mounted or filled as requested.
-    #[error("volume {name}: {why}")]
-    BadVolume {
-        /// The volume.
-        name: String,
-        /// The invalid name, driver or option, or the kernel's error.
-        why: String,
     },
     /// The archive was refused, and nothing of it was stored.
     #[error("bad image archive")]
@@ -210,6 +190,26 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
+}
+
+impl From<volumes::Error> for Error {
+    fn from(error: volumes::Error) -> Self {
+        match error {
+            volumes::Error::TimedOut { call, waited } => Self::TimedOut { call, waited },
+            volumes::Error::Io { doing, source } => Self::Io { doing, source },
+            volumes::Error::Host(error) => match error.downcast() {
+                Ok(own) => *own,
+                Err(other) => Self::Volume(volumes::Error::Host(other)),
+            },
+            error => Self::Volume(error),
+        }
+    }
+}
+
+impl From<Error> for volumes::Error {
+    fn from(error: Error) -> Self {
+        Self::Host(Box::new(error))
+    }
 }
 
 impl Error {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::statvfs;
 use swarm_disk::Space;
 
-use crate::SpaceHolders;
 use crate::error::DiskFull;
+use swarm_storage::volumes::SpaceHolders;
 
 /// Inodes that images leave free: some file systems have a fixed number of them.
 pub(crate) const INODE_RESERVE: u64 = 10_000;

@@ -20,7 +20,7 @@
 //! - `input`: the standard input of processes.
 //! - `exec`: runs further commands in a container.
 //! - [`sockets`]: the sockets of the node's APIs that containers mount.
-//! - `volumes`: directories that outlive containers.
+//! - `volumes`: connects the volumes of `swarm-storage` with containers.
 //! - `stats`: CPU, memory and I/O of a container.
 //! - `memory`: the memory that containers leave to the host, and shortages of it.
 //! - `pids`: the process ids that containers leave to the host and to each other.
@@ -49,12 +49,11 @@ mod image;
 mod input;
 mod lease;
 pub mod lease_watchdog;
-mod locks;
 mod logs;
 mod memory;
 mod options;
+mod permits;
 mod pids;
-mod pool;
 mod purge;
 mod reference;
 mod registry;
@@ -76,9 +75,9 @@ pub use cdi::CdiDevices;
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
     ContainerState, DeniedMount, DeniedSource, Device, DeviceValue, Earlier, Exit, File,
-    FileArchive, FileChange, FileStat, GivesUp, HiddenFiles, IpcPeer, Log, Mount, Network, Owners,
-    Privileges, Propagation, Resources, SeLinuxContext, Seccomp, SharedNetwork, Status, Tenure,
-    TmpfsOptions, Ulimit, Unpacking,
+    FileArchive, FileChange, FileStat, FreezeTurn, GivesUp, HiddenFiles, IpcPeer, Log, Mount,
+    Network, Owners, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, SharedNetwork,
+    Status, Tenure, TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use events::{Event, Events};
@@ -97,7 +96,7 @@ pub use logs::{
 };
 pub use memory::{MIN_CONTAINER_MEMORY, MemoryReport, OomCounters, SpareMemory};
 pub use options::Options;
-pub use pool::{Permit, Pool};
+pub use permits::{Permit, Permits};
 pub use purge::{Purged, containerd_version};
 pub use reference::full_name;
 pub use registry::{Auth, BuilderRegistries, RegistryError};
@@ -105,10 +104,3 @@ pub use runtime::Runtime;
 pub use signal::{Signal, UnknownSignal};
 pub use stats::{BlockCounter, Counters, HostLoad, InterfaceCounters, Stats, Traffic};
 pub use trial::{FirstProcess, TrialError};
-pub use volumes::activity::FreezeTurn;
-pub use volumes::clear::remove as remove_tree;
-pub use volumes::history::{HistorySettings, KeptSnapshot, LastSnapshot};
-pub use volumes::{
-    NewVolume, PreparedSnapshot, SpaceHolders, StagingDir, TakenSnapshot, Volume, VolumeSize,
-    VolumeSnapshot,
-};

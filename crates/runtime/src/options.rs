@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
-use crate::SpaceHolders;
 use crate::archive::ArchiveLimits;
 use crate::free_space::FreeSpace;
 use crate::registry::Settings;
 use crate::sockets::{Protocol, Sockets};
+use swarm_storage::volumes::SpaceHolders;
 
 /// How to reach containerd, and which namespace and directories this node uses.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ pub struct Options {
     pub limits: ArchiveLimits,
     /// Bytes that images, archives, logs and volumes leave free on their disks.
     pub disk_reserve: u64,
-    /// Where [`crate::Runtime::watch_pool`] records what holds a short disk, for the errors about it.
+    /// Where [`swarm_storage::volumes::Volumes::watch_pool`] records what holds a short disk, for the errors about it.
     pub space_holders: SpaceHolders,
 }
 

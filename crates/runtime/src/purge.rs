@@ -52,9 +52,9 @@ impl Runtime {
             self.remove(&id).await?;
             purged.containers.push(id);
         }
-        let volumes = self.volumes().await?.into_iter();
+        let volumes = self.storage().volumes().await?.into_iter();
         for volume in volumes.filter(|it| it.labels.contains_key(ANONYMOUS_LABEL)) {
-            self.remove_volume(&volume.name).await?;
+            self.storage().remove_volume(&volume.name).await?;
             purged.volumes.push(volume.name);
         }
         // Check first: the requests below would create the namespace.

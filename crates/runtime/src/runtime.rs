@@ -4,17 +4,18 @@ use std::sync::{Arc, Mutex};
 
 use containerd_client::services::v1::{CreateNamespaceRequest, Namespace};
 use futures::future::BoxFuture;
-use swarm_types::object::pool::PoolReport;
+use swarm_storage::pool::Pool;
+use swarm_storage::volumes::VolumeState;
 use tokio::sync::{broadcast, watch};
 
 use crate::clients::Clients;
+use crate::container::Activity;
 use crate::error::Tolerate;
 use crate::image::shared::Shared;
-use crate::locks::Locks;
 use crate::logs::Catalog;
 use crate::rpc::{Link, RPC_TIMEOUT, rpc};
-use crate::volumes::counters::Activity;
-use crate::{Error, Events, Options, Pool};
+use crate::{Error, Events, Options, Permits};
+use swarm_storage::locks::Locks;
 
 /// The blocking pool has 512 threads, and starts and removals need some of them.
 const MAX_WALKS: usize = 16;
@@ -29,11 +30,11 @@ pub struct Runtime {
     pub(crate) link: Link,
     pub(crate) options: Arc<Options>,
     /// A permit per container that is being started.
-    pub(crate) starts: Arc<Pool>,
+    pub(crate) starts: Arc<Permits>,
     /// A permit per thread that walks the files of a container or of volumes for a caller.
-    pub(crate) walks: Arc<Pool>,
+    pub(crate) walks: Arc<Permits>,
     /// A permit per thread that searches a log.
-    pub(crate) searches: Arc<Pool>,
+    pub(crate) searches: Arc<Permits>,
     pub(crate) logs: Arc<Catalog>,
     /// Receives the id of each container whose process has started.
     pub(crate) started: broadcast::Sender<String>,
@@ -49,12 +50,7 @@ pub struct Runtime {
     pub(crate) owners: watch::Sender<Option<Arc<dyn crate::Owners>>>,
     pub(crate) images: Shared,
     pub(crate) clients: Clients,
-    /// Locks for changing a volume or creating a container with it, by name.
-    pub(crate) volumes: Arc<Locks<()>>,
-    pub(crate) volume_changes: watch::Sender<()>,
-    pub(crate) volume_pool: Arc<swarm_pool::Pool>,
-    pub(crate) pool_report: watch::Sender<Option<PoolReport>>,
-    pub(crate) shortfalls: Arc<crate::volumes::history::Shortfalls>,
+    pub(crate) volumes: Arc<VolumeState>,
     pub(crate) activity: Arc<Mutex<Activity>>,
     pub(crate) events: Events,
     pub(crate) memory: watch::Sender<crate::MemoryReport>,
@@ -80,7 +76,7 @@ impl Runtime {
             crate::apparmor::load().await;
             runtime.resize_ballasts(swarm_disk::Ballast::fill).await;
             // Before any container starts, and before the first report of the volumes.
-            runtime.check_pool().await;
+            runtime.storage().check_pool().await;
             Ok(runtime)
         })
     }
@@ -97,17 +93,20 @@ impl Runtime {
             let images = Shared::new(&link, &options).await?;
             let starts = options.max_concurrent_starts.map(|it| usize::from(it.get()));
             let starts = starts.unwrap_or_else(starts_at_once);
-            let starts = Arc::new(Pool::new(starts, (starts * 3 / 4).max(1)));
+            let starts = Arc::new(Permits::new(starts, (starts * 3 / 4).max(1)));
             let other_disk = options.pool_dir.clone();
-            let pool = swarm_pool::Pool::new(&options.volume_dir, other_disk, options.disk_reserve);
+            let pool = Pool::new(&options.volume_dir, other_disk, options.disk_reserve);
             let pool = pool.with_free_space(options.pool_free_space);
+            let holders = options.space_holders.clone();
+            let volumes =
+                VolumeState::new(options.volume_dir.clone(), pool, options.disk_reserve, holders);
             Ok(Self {
                 link,
-                searches: Arc::new(Pool::new(MAX_SEARCHES, MAX_SEARCHES / 2)),
+                searches: Arc::new(Permits::new(MAX_SEARCHES, MAX_SEARCHES / 2)),
                 logs: Arc::new(Catalog::new(&options.log_dir)),
                 options: Arc::new(options),
                 starts,
-                walks: Arc::new(Pool::new(MAX_WALKS, MAX_WALKS / 4)),
+                walks: Arc::new(Permits::new(MAX_WALKS, MAX_WALKS / 4)),
                 started: broadcast::Sender::new(STARTS_BACKLOG),
                 lives: Arc::default(),
                 starting: Arc::default(),
@@ -116,11 +115,7 @@ impl Runtime {
                 owners: watch::Sender::default(),
                 images,
                 clients: Clients::default(),
-                volumes: Arc::default(),
-                volume_changes: watch::Sender::default(),
-                volume_pool: Arc::new(pool),
-                pool_report: watch::Sender::default(),
-                shortfalls: Arc::default(),
+                volumes: Arc::new(volumes),
                 activity: Arc::default(),
                 events: Events::default(),
                 memory: watch::Sender::default(),

@@ -14,6 +14,7 @@
 //!
 //! The executor runs such a container as a task without a service.
 
+mod cluster_volumes;
 mod complete;
 mod connect;
 mod events;
@@ -29,7 +30,6 @@ mod run;
 mod service;
 mod update;
 mod validate;
-mod writers;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -53,12 +53,12 @@ use swarm_types::{IdSource, TaskId, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
+use self::cluster_volumes::NodeOwners;
 pub use self::exposure::{ContainerExposure, HostAccessCheck};
 use self::owner::{Command, ContainerView, Live, Owner, Request, Stopping, WrittenBy};
 use self::peers::{Peer, Peers};
 use self::records::Records;
 pub use self::service::ContainerService;
-use self::writers::NodeOwners;
 use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;

@@ -427,7 +427,7 @@ impl Owner {
         });
         // The managers warn of this container when a service starts on its volumes.
         if is_new_phase && self.task.spec().container().is_some_and(|it| !it.mounts.is_empty()) {
-            self.parts.executor.runtime.announce_volume_writer();
+            self.parts.executor.runtime.storage().announce_volume_writer();
         }
         self.show_to_peers();
     }

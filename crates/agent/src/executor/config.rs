@@ -20,7 +20,7 @@ use swarm_types::unsupported::UNSUPPORTED;
 use swarm_types::{Role, Task, log, oom_score};
 
 use super::template::{NodeFacts, Placeholders};
-use super::{ExecError, mounts, writers};
+use super::{ExecError, claim_settings, mounts};
 
 /// Label with the grace period in milliseconds. It is needed to stop a container whose task is
 /// unknown. It is at least 1: containers of version 0.9 have a 0 also for a period that lacks its unit.
@@ -119,8 +119,8 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         host_pid: spec.pid == HOST,
         host_ipc: spec.ipc == HOST,
         shareable_ipc: spec.ipc == SHAREABLE,
-        ipc_peer: writers::ipc_peer(task, spec),
-        shared_targets: writers::shared_targets(task, spec),
+        ipc_peer: claim_settings::ipc_peer(task, spec),
+        shared_targets: claim_settings::shared_targets(task, spec),
         init: spec.init.unwrap_or(false),
         tty: spec.tty,
         open_stdin: spec.open_stdin,

@@ -31,7 +31,12 @@ impl Containerd {
             if let Mount::Volume { name, .. } = mount
                 && !name.is_empty()
             {
-                let volume = self.runtime.volume(name).await.map_err(|it| read("prepare", it))?;
+                let volume = self
+                    .runtime
+                    .storage()
+                    .volume(name)
+                    .await
+                    .map_err(|it| read("prepare", it.into()))?;
                 if volume.is_some_and(|it| !it.options.is_empty()) {
                     return Err(isolation.forbids(WayOut::Volume(name.clone())).into());
                 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod attachment;
+mod claim_settings;
 pub(crate) mod config;
 pub(crate) mod containerd;
 mod devices;
@@ -21,7 +22,6 @@ mod sidecar;
 mod stop_order;
 pub(crate) mod system_paths;
 pub(crate) mod template;
-mod writers;
 
 use std::error::Error;
 use std::fmt;

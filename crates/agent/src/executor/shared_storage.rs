@@ -27,7 +27,8 @@ async fn writes_to_share(runtime: &Runtime, mount: &Mount) -> Option<bool> {
         Mount::Bind { source, read_only: false, .. } => source.clone(),
         Mount::Volume { name, options, read_only: false, .. } => {
             // A volume that existed before the task keeps its own options.
-            let existing = if name.is_empty() { None } else { runtime.volume(name).await.ok()? };
+            let existing =
+                if name.is_empty() { None } else { runtime.storage().volume(name).await.ok()? };
             let options = existing.as_ref().map_or(options, |it| &it.options);
             if options.get("type").is_some_and(|it| is_shared_file_system(it)) {
                 return Some(true);

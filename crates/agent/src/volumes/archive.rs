@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_runtime::{NewVolume, Runtime};
-use swarm_transfer::archive::{self, TopFolder};
+use swarm_runtime::Runtime;
+use swarm_storage::transfer::archive::{self, TopFolder};
+use swarm_storage::volumes::NewVolume;
 use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_operation::OperationKind;
@@ -35,21 +36,21 @@ pub fn export_volume<'a>(
     output: DuplexStream,
 ) -> BoxFuture<'a, Result<(), CopyFailure>> {
     Box::pin(async move {
-        let volume = runtime.volume(name).await?;
+        let volume = runtime.storage().volume(name).await?;
         let volume = volume.ok_or_else(|| JobFault::NoVolume { volume: name.to_owned() })?;
         if !volume.options.is_empty() {
             return Err(JobFault::NotOwnFiles { volume: name.to_owned() }.into());
         }
         let mounters = Mounters::of(runtime, vec![volume.name.clone()]).await?;
         if mounters.running().next().is_none() {
-            runtime.mount_log(&volume).await?;
+            runtime.storage().mount_log(&volume).await?;
             // This needs no space, so it also works on a full disk.
             archive::export(&volume.mountpoint, output).await?;
-            runtime.check_log_mount(&volume).await?;
+            runtime.storage().check_log_mount(&volume).await?;
             return mounters.check_no_start().await;
         }
         let id: OperationId = IdSource::system().draw();
-        let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
+        let staging = runtime.storage().staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let volumes = [volume];
         let labeled = max_pause.map(|it| (name.to_owned(), it)).into_iter().collect();
         let rules = PauseRules { labeled, node, is_repeat: false };
@@ -82,13 +83,13 @@ pub fn import_volume<'a>(
     Box::pin(async move {
         let ids = &mut IdSource::system();
         let id: OperationId = ids.draw();
-        let old = runtime.volume(name).await?;
+        let old = runtime.storage().volume(name).await?;
         let is_pooled = old.as_ref().is_some_and(|volume| volume.is_pooled);
         let labels = old.map(|volume| volume.labels).unwrap_or_default();
-        let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
+        let staging = runtime.storage().staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let name = copy_name(name, OperationKind::Import, id);
         let volume = NewVolume { name: name.clone(), labels, ..NewVolume::default() };
-        let folder = if is_pooled && runtime.reserve_in_pool(0).await.is_ok() {
+        let folder = if is_pooled && runtime.storage().reserve_in_pool(0).await.is_ok() {
             staging.stage_in_pool(volume, 0).await?
         } else {
             staging.stage(volume).await?
@@ -96,7 +97,7 @@ pub fn import_volume<'a>(
         if let Some(top) = archive::import(&folder, input, top_folder).await? {
             return Ok(Imported::TopFolder(top));
         }
-        swarm_transfer::sync(&folder).await?;
+        swarm_storage::transfer::sync(&folder).await?;
         // The mark belongs to no volume yet. It protects the copy from a prune.
         let mark = CopyMark { volume: VolumeId::MIN, generation: 0, id: ids.draw(), revision: 0 };
         staging.publish(&name, mark, Vec::new()).await?;
@@ -107,6 +108,9 @@ pub fn import_volume<'a>(
 /// Removes the staging folders of ended exports and imports.
 pub fn sweep_archives(runtime: &Runtime) -> BoxFuture<'_, ()> {
     Box::pin(async move {
-        runtime.sweep_staging_dirs(Box::new(|name| name.starts_with(STAGING_PREFIX))).await;
+        runtime
+            .storage()
+            .sweep_staging_dirs(Box::new(|name| name.starts_with(STAGING_PREFIX)))
+            .await;
     })
 }

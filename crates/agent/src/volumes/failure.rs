@@ -1,6 +1,7 @@
 //! Why work on a volume has failed.
 
 use swarm_runtime::Runtime;
+use swarm_storage::volumes;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault, Output};
 use swarm_types::text::with_causes;
 
@@ -14,7 +15,7 @@ pub struct CopyFailure(pub(super) OperationFault);
 
 impl CopyFailure {
     /// A failure to begin a consistent copy of plain directories.
-    pub(super) fn of_snapshot(error: swarm_transfer::Error) -> Self {
+    pub(super) fn of_snapshot(error: swarm_storage::transfer::Error) -> Self {
         match CopyFault::from(error) {
             cause @ (CopyFault::NoSpace { .. } | CopyFault::NoInodes { .. }) => {
                 JobFault::NoRoomForSnapshot { cause: Box::new(cause) }.into()
@@ -30,7 +31,7 @@ impl CopyFailure {
             OperationFault::Job(JobFault::NoRoomForSnapshot { cause }) => cause,
             _ => return,
         };
-        runtime.want_space(fault).await;
+        runtime.storage().want_space(fault).await;
     }
 
     /// A state that no input should lead to.
@@ -51,8 +52,8 @@ impl From<CopyFault> for CopyFailure {
     }
 }
 
-impl From<swarm_transfer::Error> for CopyFailure {
-    fn from(error: swarm_transfer::Error) -> Self {
+impl From<swarm_storage::transfer::Error> for CopyFailure {
+    fn from(error: swarm_storage::transfer::Error) -> Self {
         CopyFault::from(error).into()
     }
 }
@@ -64,10 +65,16 @@ impl From<ExecError> for CopyFailure {
     }
 }
 
+impl From<volumes::Error> for CopyFailure {
+    fn from(error: volumes::Error) -> Self {
+        swarm_runtime::Error::from(error).into()
+    }
+}
+
 impl From<swarm_runtime::Error> for CopyFailure {
     fn from(error: swarm_runtime::Error) -> Self {
         match error {
-            swarm_runtime::Error::Pool(fault) => (*fault).into(),
+            swarm_runtime::Error::Volume(volumes::Error::Pool(fault)) => (*fault).into(),
             error => JobFault::Runtime { output: Output(with_causes(&error)) }.into(),
         }
     }

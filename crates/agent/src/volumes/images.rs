@@ -27,8 +27,11 @@ impl NodeVolumes {
     ) -> Result<(), ExecError> {
         for volume in &task.volumes {
             let (name, Some(guard)) = (&volume.mount.name, &volume.image_guard) else { continue };
-            let newer = self.runtime.guard_image(name, guard.clone(), starting.map(str::to_owned));
-            if let Some(newer) = newer.await.map_err(|it| read("check the volumes of", it))? {
+            let storage = self.runtime.storage();
+            let newer = storage.guard_image(name, guard.clone(), starting.map(str::to_owned));
+            if let Some(newer) =
+                newer.await.map_err(|it| read("check the volumes of", it.into()))?
+            {
                 return Err(ExecError::Waits(guard.refusal(name, &newer)));
             }
         }
@@ -46,7 +49,8 @@ impl NodeVolumes {
                 let Some(guard) = &volume.image_guard else { continue };
                 let name = volume.mount.name.as_str();
                 let service = guard.service.clone();
-                if let Err(error) = self.runtime.compare_checkpoints(name, service).await {
+                if let Err(error) = self.runtime.storage().compare_checkpoints(name, service).await
+                {
                     warn!(volume = name, %error, "cannot look for changes of a volume");
                 }
             }

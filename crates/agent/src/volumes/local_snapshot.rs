@@ -1,6 +1,6 @@
 //! A consistent copy of some volumes on this node: snapshots of the pooled ones, and copies of the plain ones.
 //!
-//! [`swarm_transfer::PlainCopies`] copies and freezes. This module decides who is frozen and for how long, and
+//! [`swarm_storage::transfer::PlainCopies`] copies and freezes. This module decides who is frozen and for how long, and
 //! tries again if a container starts or stops meanwhile. Another attempt copies only what has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use swarm_runtime::{PreparedSnapshot, Runtime, StagingDir, TakenSnapshot, Volume, VolumeSnapshot};
-use swarm_transfer::{Frozen, Party, PlainCopies, Turn, Writers};
+use swarm_runtime::Runtime;
+use swarm_storage::transfer::{Frozen, Party, PlainCopies, Turn, Writers};
+use swarm_storage::volumes::{PreparedSnapshot, StagingDir, TakenSnapshot, Volume, VolumeSnapshot};
 use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::object::volume_operation::OperationPhase::{self, Freezing, Preparing};
 use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, PLAIN_MAX_PAUSE};
@@ -94,7 +95,7 @@ impl LocalSnapshot {
     ) -> Result<Self, CopyFailure> {
         let needs_freeze = match volumes {
             [] => false,
-            [volume] if volume.is_pooled => runtime.has_split_log(volume).await?,
+            [volume] if volume.is_pooled => runtime.storage().has_split_log(volume).await?,
             _ => true,
         };
         if !needs_freeze {
@@ -250,11 +251,11 @@ impl<'a> Freeze<'a> {
             copies.prepare(&parties).await?;
         }
         for volume in self.volumes {
-            self.runtime.precopy_log(volume).await?;
+            self.runtime.storage().precopy_log(volume).await?;
         }
         // A snapshot first writes the volume's dirty pages. Most of that can precede the freeze.
         if let Some(volume) = self.volumes.iter().find(|it| it.is_pooled) {
-            swarm_transfer::sync(&volume.mountpoint).await?;
+            swarm_storage::transfer::sync(&volume.mountpoint).await?;
         }
         self.pass(Preparing).await;
         // The rounds and the other nodes may have taken minutes, so the containers are listed again.

@@ -5,6 +5,7 @@
 //! [`archive`] exports and imports them. Both read a [`local_snapshot`], and announce its long [`pauses`].
 
 mod archive;
+mod claims;
 mod failure;
 mod images;
 mod jobs;
@@ -12,7 +13,6 @@ mod local_snapshot;
 mod mounters;
 mod pauses;
 mod task;
-mod writers;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -110,8 +110,8 @@ impl NodeVolumes {
 
     async fn list(&self) -> Result<Inventory, Status> {
         // The pool comes first. If it returns in between, its volumes must not count as deleted.
-        let pool = self.runtime.pool_report();
-        let listed = self.runtime.reported_volumes().await;
+        let pool = self.runtime.storage().pool_report();
+        let listed = self.runtime.storage().reported_volumes().await;
         let mut volumes = limited(listed.map_err(|error| Status::internal(error.to_string()))?);
         let written =
             self.jobs.standalone.as_ref().map(|it| it.written_volumes()).unwrap_or_default();
@@ -134,7 +134,7 @@ impl NodeVolumes {
 
     /// Reports every change while a session is open.
     pub(crate) async fn keep_reported(&self) -> Infallible {
-        let mut changes = self.runtime.volume_changes();
+        let mut changes = self.runtime.storage().volume_changes();
         let mut pauses = self.pauses.own.subscribe();
         let mut backoff = Backoff::default();
         let mut last_error = String::new();
@@ -169,7 +169,7 @@ impl NodeVolumes {
 
     /// Reports that the cluster loses all volumes of this node, which leaves it.
     pub(crate) async fn withdraw(&self) {
-        self.runtime.sweep_staging_dirs(Box::new(|_| true)).await;
+        self.runtime.storage().sweep_staging_dirs(Box::new(|_| true)).await;
         self.end_histories().await;
         let mut last_report = self.last_report.lock().await;
         let had_volumes = last_report.take().is_none_or(|(_, last)| last != Inventory::default());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use swarm_runtime::{Error, Runtime, Status};
-use swarm_transfer::Writers;
+use swarm_storage::transfer::Writers;
 use swarm_types::fault::JobFault;
 
 use super::CopyFailure;

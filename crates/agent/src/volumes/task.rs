@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swarm_proto::{field, v1};
-use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume};
+use swarm_runtime::{ContainerConfig, Mount};
+use swarm_storage::volumes::{Error, NewVolume};
 use swarm_types::fault::{CopyFault, Output, TaskFault};
 use swarm_types::object::volume::{CurrentCopy, RequiredCopy, has_compose_rules};
 use swarm_types::{Task, TaskId, TaskState};
@@ -39,13 +40,13 @@ impl NodeVolumes {
         let needs_pool = copies(task).values().any(|it| it.needs_pool);
         for (name, required) in copies(task) {
             if let CurrentCopy::Recorded { .. } = required.copy {
-                let found = self.runtime.reported_volume(name).await.map_err(failed)?;
+                let found = self.runtime.storage().reported_volume(name).await.map_err(failed)?;
                 let mark = found.and_then(|volume| volume.mark);
                 self.require(name, mark.filter(|mark| required.accepts(mark))).await?;
                 continue;
             }
             let required = RequiredCopy { needs_pool, ..required.clone() };
-            match self.runtime.provide_copy(new_volume(name, config), required).await {
+            match self.runtime.storage().provide_copy(new_volume(name, config), required).await {
                 Err(Error::Pool(cause)) => return Err(without_pool(name, cause)),
                 provided => provided.map_err(failed)?,
             }
@@ -105,7 +106,7 @@ impl NodeVolumes {
         self.guard_image(task, Some(task.id.as_str())).await?;
         for (name, required) in copies(task) {
             let wanted = required.log.as_deref().unwrap_or_default();
-            self.runtime.arrange_log(name, wanted).await.map_err(failed)?;
+            self.runtime.storage().arrange_log(name, wanted).await.map_err(failed)?;
         }
         Ok(())
     }
@@ -121,7 +122,7 @@ impl NodeVolumes {
             }
         }
         for name in names {
-            if let Err(error) = self.runtime.note_initialized(&name).await {
+            if let Err(error) = self.runtime.storage().note_initialized(&name).await {
                 warn!(volume = name, %error, "cannot mark a volume");
             }
         }
@@ -172,7 +173,7 @@ impl NodeVolumes {
         name: &str,
         required: &RequiredCopy,
     ) -> Result<Option<RequiredCopy>, Error> {
-        let mark = self.runtime.advance_copy(name, required.clone()).await?;
+        let mark = self.runtime.storage().advance_copy(name, required.clone()).await?;
         let copy = mark.map(|it| CurrentCopy::Recorded { id: it.id, revision: it.revision });
         Ok(copy.map(|copy| RequiredCopy { copy, ..required.clone() }))
     }
@@ -186,7 +187,7 @@ impl NodeVolumes {
         if let Err(status) = self.report().await {
             warn!(error = status.message(), "cannot report the volumes");
         }
-        let pool = self.runtime.pool_report().unwrap_or_default();
+        let pool = self.runtime.storage().pool_report().unwrap_or_default();
         if let Some(cause) = pool.fault
             && pool.unavailable.iter().any(|it| it == name)
         {
@@ -238,6 +239,6 @@ fn without_pool(volume: &str, cause: Box<CopyFault>) -> ExecError {
     ExecError::Refused(TaskFault::PoolUnavailable { volume: volume.to_owned(), cause })
 }
 
-fn failed(error: Error) -> ExecError {
-    read("check the volumes of", error)
+fn failed(error: impl Into<swarm_runtime::Error>) -> ExecError {
+    read("check the volumes of", error.into())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_crypto::backup::generate_passphrase;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
-use swarm_transfer::restic::Root;
+use swarm_storage::transfer::restic::Root;
 use swarm_types::fault::CopyFault;
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::spec::cluster::BackupConfig;

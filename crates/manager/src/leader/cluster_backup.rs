@@ -20,7 +20,7 @@ use swarm_crypto::tls::Credentials;
 use swarm_proto::records::RecordEncoder;
 use swarm_raft::{Lane, Leadership, WatchError};
 use swarm_state::Snapshot;
-use swarm_transfer::restic::{Catalog, Repository};
+use swarm_storage::transfer::restic::{Catalog, Repository};
 use swarm_types::fault::{ClusterBackupFault, CopyFault, Output};
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, SavedBackup};
 use swarm_types::volume_policy::Retention;
@@ -187,7 +187,7 @@ async fn back_up(
     }
     match repository.forget(&KEEP, cache()?.path()).await {
         // A later backup removes them, when the lock of a former owner has expired.
-        Ok(()) | Err(swarm_transfer::Error::Locked { .. }) => Ok(()),
+        Ok(()) | Err(swarm_storage::transfer::Error::Locked { .. }) => Ok(()),
         Err(error) => Err(ClusterBackupFault::NotPruned { cause: Box::new(error.into()) }),
     }
 }

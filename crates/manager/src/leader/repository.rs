@@ -8,8 +8,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_raft::Lane;
 use swarm_state::Snapshot;
-use swarm_transfer::Error;
-use swarm_transfer::restic::Root;
+use swarm_storage::transfer::Error;
+use swarm_storage::transfer::restic::Root;
 use swarm_types::fault::{ClusterBackupFault, CopyFault};
 use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
 use swarm_types::object::volume_operation::{BackupRecord, OperationKind, OperationOutcome};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_runtime::{Pool, full_name};
+use swarm_runtime::{Permits, full_name};
 use swarm_types::Timestamp;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
@@ -44,7 +44,7 @@ struct Shared {
     image: BuilderImage,
     /// Held while the trash is emptied.
     emptying: tokio::sync::Mutex<()>,
-    deployer_builds: Pool,
+    deployer_builds: Permits,
 }
 
 type Slots = BTreeMap<String, Slot>;
@@ -78,7 +78,7 @@ impl Builders {
             host,
             slots: OnceCell::new(),
             emptying: tokio::sync::Mutex::default(),
-            deployer_builds: Pool::new(MAX_BUILDS.0, MAX_BUILDS.1),
+            deployer_builds: Permits::new(MAX_BUILDS.0, MAX_BUILDS.1),
         }))
     }
 
@@ -95,7 +95,7 @@ impl Builders {
         &self.0.image
     }
 
-    pub(super) fn deployer_builds(&self) -> &Pool {
+    pub(super) fn deployer_builds(&self) -> &Permits {
         &self.0.deployer_builds
     }
 
@@ -231,7 +231,8 @@ impl Builders {
         let _alone = self.0.emptying.lock().await;
         let entries = fs::read_dir(&self.0.host.state_dir).into_iter().flatten().flatten();
         let mut trash = entries.filter(|it| it.file_name().to_string_lossy().starts_with(TRASH));
-        let remove = move || trash.try_for_each(|it| swarm_runtime::remove_tree(&it.path()));
+        let remove =
+            move || trash.try_for_each(|it| swarm_storage::volumes::clear::remove(&it.path()));
         let removed = tokio::task::spawn_blocking(remove).await.unwrap_or_else(|it| Err(it.into()));
         removed.map_err(failed("remove the files of a build"))
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use swarm_access::Caller;
-use swarm_runtime::{Permit, Pool};
+use swarm_runtime::Permit;
 use swarm_types::{Role, Stacks};
 use tonic::metadata::BinaryMetadataValue;
 use tonic::{Request, Status};
@@ -16,17 +16,17 @@ pub(super) const OWNER: &str = "swarm-owner-bin";
 #[derive(Debug)]
 pub(crate) struct Permits {
     what: &'static str,
-    of_admins: Pool,
+    of_admins: swarm_runtime::Permits,
     /// The pool for viewers of all stacks. A log collector reads every container of its node.
-    of_monitors: Pool,
-    of_others: Pool,
+    of_monitors: swarm_runtime::Permits,
+    of_others: swarm_runtime::Permits,
 }
 
 impl Permits {
     /// `what` names the calls in a refusal.
     pub(crate) fn new(total: usize, what: &'static str) -> Self {
         let [of_admins, of_monitors, of_others] =
-            [total, total, total / 4].map(|share| Pool::new(total, share));
+            [total, total, total / 4].map(|share| swarm_runtime::Permits::new(total, share));
         Self { what, of_admins, of_monitors, of_others }
     }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swarm_agent::{CopyFailure, Imported, export_volume, import_volume, sweep_archives};
 use swarm_proto::{RefusalCode, field, v1};
-use swarm_transfer::archive::TopFolder;
-use swarm_transfer::restic::{self, Repository};
+use swarm_storage::transfer::archive::TopFolder;
+use swarm_storage::transfer::restic::{self, Repository};
 use swarm_types::fault::CopyFault;
 use swarm_types::object::volume::is_volume_name;
 use swarm_types::object::volume_job::BackupRepository;

@@ -203,7 +203,7 @@ fn apparmor(checked: Result<(), LoadError>) -> Option<Finding> {
 }
 
 async fn sandbox() -> Option<Finding> {
-    let why = swarm_transfer::try_sandbox().await.err()?;
+    let why = swarm_storage::transfer::try_sandbox().await.err()?;
     let fix = "run the daemon as root on Linux 5.12 or later, without RestrictNamespaces or the like in its unit";
     Some(lack(format!("volumes cannot be copied: {why}"), fix))
 }

@@ -12,8 +12,8 @@ use nix::net::if_::if_nametoindex;
 use swarm_agent::release_payloads;
 use swarm_disk::mountinfo;
 use swarm_net::Net;
-use swarm_pool::Pool;
 use swarm_runtime::{Purged, Runtime, lease_watchdog, sockets};
+use swarm_storage::pool::Pool;
 
 use super::instance_lock::InstanceLock;
 use super::trial;
@@ -113,12 +113,12 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
 }
 
 /// Unmounts the pool, and that of a killed check. True if the pool may have data.
-fn close_pool(options: &Options) -> Result<bool, swarm_pool::Error> {
+fn close_pool(options: &Options) -> Result<bool, swarm_storage::pool::Error> {
     Pool::remove_trial(&options.state_dir.join(trial::FOLDER), options.pool_dir.as_deref())?;
     let pool = Pool::new(&options.state_dir.join(VOLUMES), options.pool_dir.clone(), 0);
     let may_have_data = match pool.open() {
         Ok(()) => has_volumes(pool.root()).unwrap_or(true),
-        Err(swarm_pool::Error::Missing { .. }) => false,
+        Err(swarm_storage::pool::Error::Missing { .. }) => false,
         Err(_) => true,
     };
     pool.close()?;

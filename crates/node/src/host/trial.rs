@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
-use swarm_pool::Pool;
 use swarm_runtime::{FirstProcess, Purged, RegistryError, Runtime};
-use swarm_transfer::Tool;
+use swarm_storage::pool::Pool;
+use swarm_storage::transfer::Tool;
 use swarm_types::fault::CopyFault;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -181,7 +181,7 @@ async fn copies(dir: &Path, cancel: &CancellationToken) -> Vec<Finding> {
             Ok(Ok(())) => {
                 return Finding::Fine { what: format!("{name} copies a file of another owner") };
             }
-            Ok(Err(swarm_transfer::Error::NotInstalled { program, package })) => {
+            Ok(Err(swarm_storage::transfer::Error::NotInstalled { program, package })) => {
                 return Finding::Hint {
                     what: format!("{program} is missing: volumes cannot be {purpose} here"),
                     fix: format!("install the package {package}"),
@@ -215,8 +215,8 @@ async fn pool(options: &Options, dir: &Path) -> Finding {
     }
 }
 
-fn pool_fix(error: &swarm_pool::Error, options: &Options) -> &'static str {
-    use swarm_pool::Error::{Full, Missing, Unsupported};
+fn pool_fix(error: &swarm_storage::pool::Error, options: &Options) -> &'static str {
+    use swarm_storage::pool::Error::{Full, Missing, Unsupported};
     match error {
         Missing { .. } | Unsupported { .. } if options.pool_dir.is_some() => {
             "install the package btrfs-progs, and mount a btrfs disk at the folder of --pool-dir"

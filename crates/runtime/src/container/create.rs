@@ -17,8 +17,8 @@ use crate::content::Labels;
 use crate::error::Tolerate;
 use crate::image::Unpacked;
 use crate::rpc::{RPC_TIMEOUT, rpc};
-use crate::volumes::Held;
 use crate::{Error, Runtime, Signal};
+use swarm_storage::volumes::Held;
 
 const SPEC: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
 pub(super) const SHIM: &str = "io.containerd.runc.v2";

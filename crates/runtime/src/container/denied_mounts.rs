@@ -16,8 +16,8 @@ use swarm_types::spec::mount::anonymous_prefix;
 use super::user::Identity;
 use super::{RecordExtension, StoredVolume, list};
 use crate::rootfs::Layers;
-use crate::volumes::{options, store};
 use crate::{Error, Runtime};
+use swarm_storage::volumes::{options, store};
 
 const READ: u32 = 0o4;
 const WRITE: u32 = 0o2;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use futures::future::BoxFuture;
 
 use super::list;
-use crate::volumes::store;
 use crate::{Error, Runtime};
+use swarm_storage::volumes::store;
 
 /// A tree with more entries counts as data, even if they are all folders.
 const MAX_ENTRIES: usize = 100;

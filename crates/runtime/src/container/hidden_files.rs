@@ -16,9 +16,10 @@ use swarm_disk::{AtomicWrite, Durability};
 use swarm_types::spec::mount::anonymous_prefix;
 
 use super::{IMAGE, list};
+use crate::container::{fill, fingerprint};
 use crate::rootfs::Layers;
-use crate::volumes::{fill, fingerprint, store};
 use crate::{Error, Runtime};
+use swarm_storage::volumes::store;
 
 /// Start of the names of the records.
 const RECORD: &str = "image-files-";
@@ -104,7 +105,8 @@ impl Runtime {
             let image = record.labels.get(IMAGE).cloned().unwrap_or_default();
             let comparison = Comparison { user: user.to_owned(), version, image, layers };
             // Replicas take turns, and the first one does the work. No volume has such a name.
-            let held = self.hold_volumes(BTreeSet::from([format!("/{RECORD}{user}")])).await?;
+            let held =
+                self.storage().hold_volumes(BTreeSet::from([format!("/{RECORD}{user}")])).await?;
             let work = move |dir: &Path| {
                 let _held = held;
                 mounts.retain(|mount| {

@@ -4,25 +4,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use tokio::sync::{OwnedMutexGuard, OwnedRwLockWriteGuard};
 use tokio::time::{Instant, timeout_at};
 
 use super::list;
 use super::storage::Storage;
-use super::writers::Claims;
-use crate::volumes::{Held, Volume};
-use crate::{Error, Runtime};
+use crate::Runtime;
+use swarm_storage::volumes::{Error, Idle, Volume};
 
 /// How long a `cp` or the removal of a container may take before the volume counts as in use.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// While it exists, no container starts on the volume, and no `cp` begins on a stopped one.
-pub(crate) struct Idle {
-    pub(crate) held: Held,
-    _turns: Vec<OwnedRwLockWriteGuard<()>>,
-    /// Holds back a new container that binds the files by their host path, and so takes no volume's lock.
-    _claims: OwnedMutexGuard<Claims>,
-}
 
 impl Runtime {
     /// Fails with [`Error::VolumeInUse`] if a container mounts the volume or writes to it by a host path, and
@@ -38,7 +28,7 @@ impl Runtime {
         for id in &users {
             turns.push(timeout_at(deadline, self.lives.lock(id)).await.map_err(|_| in_use(id))?);
         }
-        let held = self.hold_volumes([volume.name.clone()].into()).await?;
+        let held = self.storage().hold_volumes([volume.name.clone()].into()).await?;
         let claims = self.claims().await?;
         for id in self.containers_on(volume, &mut seen).await? {
             turns.push(self.lives.try_lock(&id).ok_or_else(|| in_use(&id))?);
@@ -49,7 +39,8 @@ impl Runtime {
                 return Err(in_use(id));
             }
         }
-        Ok(Idle { held, _turns: turns, _claims: claims })
+        // The claims hold back a new container that binds the files by their host path, and so takes no volume's lock.
+        Ok(Idle { held, guards: Box::new((turns, claims)) })
     }
 
     /// The ids of the containers, running or not, that reach the volume's files. Skips those that it has `seen`.

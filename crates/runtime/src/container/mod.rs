@@ -4,7 +4,7 @@
 //! - [`run`]: starts the process, sends signals, waits for its end and cleans up.
 //! - [`restart`]: lets a container start once more, and pauses it.
 //! - [`shared_namespaces`]: lets it share the process ids or shared memory of another container.
-//! - [`writers`]: applies the rule of one writer to the [`storage`] of each start.
+//! - [`claims`]: applies the rule of one writer to the [`storage`] of each start.
 //! - [`shutdown`]: records that a shutdown of the host ends it.
 //! - [`update`]: changes its limits.
 //! - [`remove`]: removes the container.
@@ -12,8 +12,10 @@
 //! - [`files`]: reads and writes the files of a container.
 //! - [`list`]: lists the containers with their states.
 //! - [`prepare_mounts`]: prepares volumes and files on the host.
+//! - [`fill`]: copies an image's files into an empty volume. [`subpath`] mounts a part of a volume.
+//! - [`activity`]: counts starts and freezes, for consistent copies of volumes.
 //! - [`replaced_binds`]: finds bind mounts whose sources were replaced on the host.
-//! - [`hidden_files`]: notices that a volume hides files that the image has changed.
+//! - [`hidden_files`]: notices that a volume hides files that the image has changed, by their [`fingerprint`].
 //! - [`denied_mounts`]: finds mounts that the container's user may not use.
 //! - [`api_sockets`]: gives it sockets of its own for the node's APIs.
 //! - [`spec`]: converts a [`ContainerConfig`] into the configuration for runc.
@@ -26,14 +28,19 @@
 //! restarted by accident. The exit status is also written to the record, before containerd forgets the
 //! process.
 
+mod activity;
 mod added_env;
 mod api_sockets;
+mod claims;
 mod config;
 mod control;
+mod counters;
 mod create;
 mod denied_mounts;
 mod empty_folders;
 mod files;
+mod fill;
+mod fingerprint;
 mod hidden_files;
 mod idle;
 mod list;
@@ -51,10 +58,10 @@ mod shutdown;
 mod size;
 mod spec;
 mod storage;
+mod subpath;
 mod top_layer;
 mod update;
 pub(crate) mod user;
-mod writers;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -63,10 +70,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::sockets::Binding;
+pub use activity::FreezeTurn;
+pub(crate) use claims::Claims;
+pub use claims::GivesUp;
 pub use config::{
     BindOptions, CgroupSettings, ContainerConfig, Device, DeviceValue, File, IpcPeer, Log, Mount,
     Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
 };
+pub(crate) use counters::Activity;
 pub(crate) use create::check_id;
 pub use denied_mounts::{DeniedMount, DeniedSource};
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};
@@ -76,8 +87,6 @@ pub use shared_namespaces::SharedNetwork;
 pub use size::ContainerSize;
 pub use spec::CgroupSupport;
 pub(crate) use spec::{CAPABILITIES, merge_env};
-pub(crate) use writers::Claims;
-pub use writers::GivesUp;
 
 /// How a container's first process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -157,7 +166,7 @@ struct RecordExtension {
     /// The TCP ports that its image exposes.
     #[serde(default)]
     exposed: Vec<u16>,
-    /// `None` unless its IPC namespace is a file of [`writers`].
+    /// `None` unless its IPC namespace is a file of [`claims`].
     #[serde(default)]
     ipc_peer: Option<IpcPeer>,
 }

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use super::spec::{Planned, Source};
 use super::{File, list};
-use crate::volumes::Held;
 use crate::{Error, Runtime};
+use swarm_storage::volumes::Held;
 
 impl Runtime {
     /// The mount points that runc will make for `files`, outer folders first, and their locks. Hold the locks
@@ -27,7 +27,7 @@ impl Runtime {
         if points.is_empty() {
             return Ok((points, None));
         }
-        let held = self.hold_volumes(names(&points)).await?;
+        let held = self.storage().hold_volumes(names(&points)).await?;
         let known = self.known_points(id).await?;
         let made = move |_: &Path| {
             let is_made = |path: &PathBuf| known.contains(path) || !path.exists();
@@ -45,7 +45,7 @@ impl Runtime {
         if points.is_empty() {
             return Ok(());
         }
-        let held = self.hold_volumes(names(&points)).await?;
+        let held = self.storage().hold_volumes(names(&points)).await?;
         let known = self.known_points(id).await?;
         let work = move |_: &Path| {
             for path in points.iter().rev().filter(|path| !known.contains(*path)) {

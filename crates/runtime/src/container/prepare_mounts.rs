@@ -15,10 +15,11 @@ use swarm_types::spec_warnings::ENGINE_DIR;
 use super::spec::{Planned, Source};
 use super::storage::{MountOwner, WritableMount};
 use super::{BindOptions, ContainerConfig, File, Mount, StoredVolume, api_sockets};
+use crate::container::subpath;
 use crate::image::ImageConfig;
 use crate::sockets::{ApiAccess, Binding};
-use crate::volumes::{NewVolume, store, subpath};
 use crate::{Error, Options};
+use swarm_storage::volumes::{NewVolume, store};
 
 /// Volumes and bind sources of one container.
 #[derive(Debug, Default)]

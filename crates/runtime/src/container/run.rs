@@ -157,14 +157,16 @@ impl Runtime {
         }
         self.limit_pids(id);
         self.unmount_subpaths(id, &extension).await?;
-        self.protect_tables(extension.volumes.iter().map(|it| it.name.clone()).collect()).await;
+        self.storage()
+            .protect_tables(extension.volumes.iter().map(|it| it.name.clone()).collect())
+            .await;
         if permitted.await.is_err() {
             self.delete_task(id).await?;
             return Err(Error::NoProcess { id: id.into() });
         }
         if cut_off {
             for volume in &extension.volumes {
-                self.renew_checkpoint(&volume.name, id).await;
+                self.storage().renew_checkpoint(&volume.name, id).await;
             }
         }
         self.mark(id, STARTED, "1".into()).await?;

@@ -1,6 +1,6 @@
 //! Keeps a second database [server](Server) off the data of the first one.
 //!
-//! A server has its data while it has a [claim](super::writers) and a process. It also keeps the data while it is
+//! A server has its data while it has a [claim](super::claims) and a process. It also keeps the data while it is
 //! down, if its owner will start it again. Claims don't outlast a reboot, so that rule reads the records of the
 //! containers, in which a label numbers the starts of rival servers.
 
@@ -14,9 +14,9 @@ use futures::future::join_all;
 use swarm_types::database::{CommandLine, Server};
 use tokio::time::timeout;
 
+use super::claims::Claim;
 use super::spec::without_init;
 use super::storage::Storage;
-use super::writers::Claim;
 use super::{RecordExtension, STARTED, list};
 use crate::{Error, Runtime};
 

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::spec::has_ipc_sysctl;
 use super::{ContainerConfig, IpcPeer, RecordExtension, Status, list};
-use crate::volumes::options;
 use crate::{Error, File, Network, Runtime};
+use swarm_storage::volumes::options;
 
 const SHM: &str = "/dev/shm";
 
@@ -101,7 +101,7 @@ impl Runtime {
         Ipc { of: config.ipc_of.clone(), is_shareable, tmpfs }
     }
 
-    /// Points the spec at the namespace that [`super::writers`] provides at each start, unless the container has
+    /// Points the spec at the namespace that [`super::claims`] provides at each start, unless the container has
     /// IPC settings of its own. Its `/dev/shm` stays private.
     pub(super) fn plan_ipc_peer(
         &self,

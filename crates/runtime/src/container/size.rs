@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 
 use super::{list, top_layer};
 use crate::rpc::{RPC_TIMEOUT, rpc};
-use crate::volumes::size::measure;
 use crate::{Error, Runtime};
+use swarm_storage::volumes::size::measure;
 
 const CALL: &str = "measure a container";
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);

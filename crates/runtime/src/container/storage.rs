@@ -13,7 +13,7 @@ use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::mount::{Mount, MountKind};
 
 use super::ContainerConfig;
-use crate::volumes::subpath;
+use crate::container::subpath;
 
 /// A volume or host path that a container mounts writable. It is stored with the container's record.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -13,9 +13,9 @@ use super::owners::Requester;
 use super::{BaseContent, Image};
 use crate::archive::ImageDocument;
 use crate::disk_space::DiskSpace;
-use crate::locks::Locks;
 use crate::rpc::Link;
-use crate::{Auth, Error, Options, Platform, Pool, RegistryError};
+use crate::{Auth, Error, Options, Permits, Platform, RegistryError};
+use swarm_storage::locks::Locks;
 
 /// Each load holds a thread of the blocking pool for as long as its sender likes.
 const MAX_LOADS_BY_DIGEST: usize = 8;
@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     /// record.
     pub(super) records: Arc<Locks<()>>,
     /// A permit per load by digest.
-    pub(super) loads_by_digest: Arc<Pool>,
+    pub(super) loads_by_digest: Arc<Permits>,
     pub(crate) disk: Arc<DiskSpace>,
     /// For whom this handle gets images.
     pub(super) requester: Requester,
@@ -52,7 +52,7 @@ impl Shared {
             facts: Arc::default(),
             bases: Arc::default(),
             records: Arc::default(),
-            loads_by_digest: Arc::new(Pool::new(MAX_LOADS_BY_DIGEST, MAX_LOADS_BY_DIGEST / 4)),
+            loads_by_digest: Arc::new(Permits::new(MAX_LOADS_BY_DIGEST, MAX_LOADS_BY_DIGEST / 4)),
             disk: Arc::new(DiskSpace::find(link, options).await?),
             requester: Requester::default(),
         })

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::segment_reader::{Progress, SegmentReader};
 use super::{Follow, LogLine, LogPattern, LogPosition, LogQuery, flush, log_exists};
-use crate::{Error, Pool, Runtime, Status};
+use crate::{Error, Permits, Runtime, Status};
 
 /// Minimum and maximum interval between polls for new lines.
 const PAUSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(200)];
@@ -44,7 +44,7 @@ pub struct LogReader {
     ask_at: Instant,
     until: Option<std::time::SystemTime>,
     /// For a search: the threads that it may use, and the stack whose share it takes.
-    threads: Option<(Arc<Pool>, String)>,
+    threads: Option<(Arc<Permits>, String)>,
 }
 
 impl std::fmt::Debug for LogReader {

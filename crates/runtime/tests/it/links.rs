@@ -67,7 +67,7 @@ async fn symlinks_cannot_escape_container() {
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(!world.dir().join("outside-too").exists());
     for name in ["one", "two"] {
-        let volume = world.runtime.volume(name).await.unwrap().unwrap();
+        let volume = world.runtime.storage().volume(name).await.unwrap().unwrap();
         assert!(!volume.mountpoint.join("secret").exists());
     }
 }

@@ -318,7 +318,7 @@ async fn files_of_a_docker_engine_that_is_not_there_are_an_empty_folder() {
 
     assert_eq!(world.output_with("tool", "\n").await, "0\n");
     world.runtime.remove("tool").await.unwrap();
-    assert!(world.runtime.volumes().await.unwrap().is_empty() && !absent.exists());
+    assert!(world.runtime.storage().volumes().await.unwrap().is_empty() && !absent.exists());
 }
 
 #[tokio::test]

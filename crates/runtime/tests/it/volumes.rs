@@ -6,7 +6,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, mkfifoat};
-use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume, Unpacking};
+use swarm_runtime::{ContainerConfig, Error, Mount, Unpacking};
+use swarm_storage::volumes::{self, NewVolume};
 use testbed::{Config, Format, Layers, busybox};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
@@ -97,22 +98,22 @@ async fn volume_outlives_containers_and_is_not_removed_in_use() {
     let world = World::with_busybox().await;
     ran(&world, "first", vec![volume("data", "/data")], "echo kept > /data/file").await;
 
-    let in_use = world.runtime.remove_volume("data").await;
+    let in_use = world.runtime.storage().remove_volume("data").await;
     assert!(
-        matches!(in_use, Err(Error::VolumeInUse { ref container, .. }) if container == "first")
+        matches!(in_use, Err(volumes::Error::VolumeInUse { ref container, .. }) if container == "first")
     );
     world.runtime.remove("first").await.unwrap();
     let second = ran(&world, "second", vec![volume("data", "/other")], "cat /other/file").await;
     world.runtime.remove("second").await.unwrap();
 
     assert_eq!(second, "kept\ndone\n");
-    let found = world.runtime.volumes().await.unwrap();
+    let found = world.runtime.storage().volumes().await.unwrap();
     assert_eq!(found.iter().map(|it| it.name.as_str()).collect::<Vec<_>>(), ["data"]);
     assert!(found[0].mountpoint.join("file").exists());
-    world.runtime.remove_volume("data").await.unwrap();
+    world.runtime.storage().remove_volume("data").await.unwrap();
     assert!(!found[0].mountpoint.exists());
-    let gone = world.runtime.remove_volume("data").await;
-    assert!(matches!(gone, Err(Error::VolumeMissing { .. })));
+    let gone = world.runtime.storage().remove_volume("data").await;
+    assert!(matches!(gone, Err(volumes::Error::VolumeMissing { .. })));
 }
 
 #[tokio::test]
@@ -154,7 +155,7 @@ async fn subpath_mount_exposes_only_subpath() {
     let refused = world.runtime.start("out").await.unwrap_err();
 
     assert!(output.starts_with("part\npart\n") && output.contains("fixed\n"), "{output}");
-    assert!(matches!(refused, Error::BadVolume { .. }), "{refused:?}");
+    assert!(matches!(refused, Error::Volume(volumes::Error::BadVolume { .. })), "{refused:?}");
     world.runtime.remove("reader").await.unwrap();
     world.runtime.remove("out").await.unwrap();
     let left = world.dir().join("volumes/.subpaths");
@@ -184,7 +185,7 @@ async fn an_image_s_volumes_go_with_their_container() {
     )
     .await;
 
-    let found = world.runtime.volumes().await.unwrap();
+    let found = world.runtime.storage().volumes().await.unwrap();
     assert_eq!(output, "2\ndone\n");
     assert_eq!(found.len(), 2);
     assert!(
@@ -193,7 +194,7 @@ async fn an_image_s_volumes_go_with_their_container() {
             .all(|it| it.name.len() == 64 && it.labels.contains_key("com.docker.volume.anonymous"))
     );
     world.runtime.remove("own").await.unwrap();
-    assert_eq!(world.runtime.volumes().await.unwrap(), []);
+    assert_eq!(world.runtime.storage().volumes().await.unwrap(), []);
 }
 
 #[tokio::test]
@@ -203,7 +204,7 @@ async fn a_volume_with_a_device_is_mounted_while_it_is_used() {
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=4m,uid=5")];
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let wanted = NewVolume { name: "fast".into(), options, ..NewVolume::default() };
-    let made = world.runtime.create_volume(&wanted).await.unwrap();
+    let made = world.runtime.storage().create_volume(&wanted).await.unwrap();
     let mounted = || {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
         mounts.contains(&*made.mountpoint.to_string_lossy())
@@ -225,7 +226,7 @@ async fn a_volume_with_a_device_is_mounted_while_it_is_used() {
     assert!(mounted());
     world.runtime.remove("two").await.unwrap();
     assert!(!mounted());
-    world.runtime.remove_volume("fast").await.unwrap();
+    world.runtime.storage().remove_volume("fast").await.unwrap();
 }
 
 #[tokio::test]
@@ -242,7 +243,7 @@ async fn a_directory_that_its_user_prepared_keeps_its_owner_and_mode() {
         let options = [("type", "none"), ("device", &*device), ("o", options)];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let wanted = NewVolume { name: name.into(), options, ..NewVolume::default() };
-        world.runtime.create_volume(&wanted).await.unwrap();
+        world.runtime.storage().create_volume(&wanted).await.unwrap();
 
         let mounts = vec![volume(name, "/bin")];
         let config = ContainerConfig { mounts, ..shell(name, "true") };
@@ -263,7 +264,7 @@ async fn a_refused_container_leaves_nothing_mounted() {
     let options = [("type", "tmpfs"), ("device", "tmpfs")];
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let wanted = NewVolume { name: "fast".into(), options, ..NewVolume::default() };
-    let made = world.runtime.create_volume(&wanted).await.unwrap();
+    let made = world.runtime.storage().create_volume(&wanted).await.unwrap();
     let broken = NewVolume {
         name: "broken".into(),
         options: [("type", "nothing"), ("device", "none")]
@@ -271,7 +272,7 @@ async fn a_refused_container_leaves_nothing_mounted() {
             .into(),
         ..NewVolume::default()
     };
-    world.runtime.create_volume(&broken).await.unwrap();
+    world.runtime.storage().create_volume(&broken).await.unwrap();
     let mounts = vec![volume("fast", "/fast"), volume("broken", "/broken")];
     let config = ContainerConfig { mounts, ..shell("refused", "true") };
 
@@ -285,7 +286,7 @@ async fn a_refused_container_leaves_nothing_mounted() {
     let required_volumes = vec!["gone".to_owned()];
     let heir = ContainerConfig { mounts, required_volumes, ..shell("heir", "true") };
     let refused = world.runtime.create(&heir).await;
-    assert!(matches!(refused, Err(Error::BadVolume { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(Error::Volume(volumes::Error::BadVolume { .. }))), "{refused:?}");
 }
 
 #[tokio::test]
@@ -305,16 +306,16 @@ async fn a_refused_container_leaves_no_volume_of_its_own_and_may_be_asked_again(
     };
     let refused = world.runtime.create(&config).await;
     assert!(refused.is_err());
-    assert_eq!(world.runtime.volumes().await.unwrap(), []);
+    assert_eq!(world.runtime.storage().volumes().await.unwrap(), []);
 
     std::fs::create_dir(&source).unwrap();
     world.runtime.create(&config).await.unwrap();
     world.runtime.create(&config).await.unwrap();
 
-    assert_eq!(world.runtime.volumes().await.unwrap().len(), 1);
+    assert_eq!(world.runtime.storage().volumes().await.unwrap().len(), 1);
     world.runtime.remove("again").await.unwrap();
     world.runtime.remove("again").await.unwrap();
-    assert_eq!(world.runtime.volumes().await.unwrap(), []);
+    assert_eq!(world.runtime.storage().volumes().await.unwrap(), []);
 }
 
 /// A FIFO without a reader. Programs that open it for writing block until this is dropped.
@@ -333,7 +334,7 @@ impl Drop for Unread {
 async fn a_volume_that_hangs_holds_up_no_other() {
     let world = World::with_busybox().await;
     let wanted = NewVolume { name: "hangs".into(), ..NewVolume::default() };
-    let made = world.runtime.create_volume(&wanted).await.unwrap();
+    let made = world.runtime.storage().create_volume(&wanted).await.unwrap();
     // The copy writes this marker first.
     let mark = made.mountpoint.with_file_name("filling");
     mkfifoat(CWD, &mark, Mode::RWXU).unwrap();
@@ -349,7 +350,7 @@ async fn a_volume_that_hangs_holds_up_no_other() {
             .await;
         ran(&world, "other", vec![volume("data", "/data")], "true").await;
         world.runtime.remove("other").await.unwrap();
-        world.runtime.remove_volume("data").await.unwrap();
+        world.runtime.storage().remove_volume("data").await.unwrap();
     };
     timeout(TIMEOUT, others).await.expect("they wait for it");
 

@@ -10,8 +10,7 @@
 pub fn floor(package: &str) -> Option<u8> {
     Some(match package {
         "swarm-types" | "swarm-disk" | "swarm-http" | "swarm-supervisor" => 0,
-        "swarm-proto" | "swarm-sled" | "swarm-pool" | "swarm-transfer" | "swarm-log-writer"
-        | "swarm-buildkit" => 1,
+        "swarm-proto" | "swarm-sled" | "swarm-storage" | "swarm-log-writer" | "swarm-buildkit" => 1,
         "swarm-state" | "swarm-crypto" | "swarm-compose" | "swarm-template" | "swarm-audit" => 2,
         "swarm-access" | "swarm-raft" | "swarm-net" | "swarm-runtime" | "swarm-client" => 3,
         "swarm-planner" => 4,

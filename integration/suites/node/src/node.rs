@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::process::{Pid, Signal, kill_process};
-use swarm_pool::Pool;
+use swarm_storage::pool::Pool;
 use tempfile::TempDir;
 use testbed::{Containerd, Format, Layers};
 use testkit::built;

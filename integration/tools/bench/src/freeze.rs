@@ -15,7 +15,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use netns_test::{Cluster, Database};
 use rustix::fs::{Advice, fadvise};
-use swarm_transfer::{Baseline, Destination, Error, Folder, Mirror, Pass, Progress, Writers};
+use swarm_storage::transfer::{
+    Baseline, Destination, Error, Folder, Mirror, Pass, Progress, Writers,
+};
 use tokio::io::DuplexStream;
 
 use crate::cluster::HostLoad;
@@ -107,7 +109,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
 
 impl Rig {
     async fn measure(&mut self, runs: u32) -> Outcome {
-        let gigabytes = swarm_transfer::usage(&self.source).await?.bytes as f64 / 1e9;
+        let gigabytes = swarm_storage::transfer::usage(&self.source).await?.bytes as f64 / 1e9;
         figure("freeze_size", gigabytes * 1e3, "MB");
         self.mirror.precopy(&self.writers).await?;
         for (cache, name) in [(Cache::Warm, "warm"), (Cache::Cold, "cold")] {
@@ -131,14 +133,15 @@ impl Rig {
         self.mirror.precopy(&self.writers).await?;
         tokio::time::sleep(WRITING).await;
         if cache == Cache::Cold {
-            swarm_transfer::sync(&self.source).await?;
+            swarm_storage::transfer::sync(&self.source).await?;
             evict(&self.source);
             evict(&self.target);
         }
         self.is_remote.store(method == Method::Rsync, Ordering::Relaxed);
         let work = self.mirror.finish(&self.writers);
         let ((), pause) =
-            swarm_transfer::frozen(&self.writers, LIMIT, Arc::new(()), work, ready(())).await?;
+            swarm_storage::transfer::frozen(&self.writers, LIMIT, Arc::new(()), work, ready(()))
+                .await?;
         if pause.duration.is_zero() {
             return Err("the database has stopped".into());
         }
@@ -153,7 +156,8 @@ impl Rig {
             Ok(Command::new("diff").arg("-rq").args([&self.source, &self.target]).output())
         };
         let (output, _) =
-            swarm_transfer::frozen(&self.writers, LIMIT, Arc::new(()), work, ready(())).await?;
+            swarm_storage::transfer::frozen(&self.writers, LIMIT, Arc::new(()), work, ready(()))
+                .await?;
         let output = output?;
         if !output.status.success() {
             return Err(format!("the copy differs: {output:?}").into());

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use swarm_runtime::{ExecConfig, ProbeEnd, StagingDir};
-use swarm_transfer::restic::{self, BackupOptions, Reading, Repository, Snapshot, Tags};
+use swarm_runtime::{ExecConfig, ProbeEnd};
+use swarm_storage::transfer::restic::{self, BackupOptions, Reading, Repository, Snapshot, Tags};
+use swarm_storage::volumes::StagingDir;
 use swarm_types::fault::{CopyFault, JobFault, OperationWarning, Output};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::ellipsis;
@@ -70,7 +71,8 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         let policy = volume.policy();
         let images = images(job, volume);
         let series = series(job, &job.group_policies(volume));
-        let copy = job.runtime().reported_volume(volume.name()).await?.unwrap_or_default();
+        let copy =
+            job.runtime().storage().reported_volume(volume.name()).await?.unwrap_or_default();
         let tags = Tags {
             stack: &volume.stack,
             fork_source: volume.annotations.fork_source(),
@@ -182,7 +184,7 @@ async fn remove_expired(
     labeled: Retention,
     cache: &Path,
 ) -> Result<(), OperationWarning> {
-    let failed = |error: swarm_transfer::Error| OperationWarning::NotPruned {
+    let failed = |error: swarm_storage::transfer::Error| OperationWarning::NotPruned {
         cause: Box::new(error.into()),
     };
     let all = repository.snapshots().await.map_err(failed)?;

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use futures::FutureExt;
 use swarm_proto::v1::report_volume_job_request::Report;
-use swarm_runtime::{StagingDir, Volume};
+use swarm_storage::volumes::{StagingDir, Volume};
 use swarm_types::Timestamp;
 use swarm_types::fault::OperationWarning;
 use swarm_types::object::volume_operation::OperationPhase::{self, Copying, Freezing, Preparing};

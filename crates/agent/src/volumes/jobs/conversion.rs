@@ -3,8 +3,9 @@
 
 use std::path::PathBuf;
 
-use swarm_runtime::{NewVolume, Runtime, StagingDir};
-use swarm_transfer::{Baseline, Folder, Mirror, Usage, Writers};
+use swarm_runtime::Runtime;
+use swarm_storage::transfer::{Baseline, Folder, Mirror, Usage, Writers};
+use swarm_storage::volumes::{NewVolume, StagingDir};
 use swarm_types::object::volume_operation::PhaseResult;
 use swarm_types::{OperationId, Volume};
 
@@ -16,7 +17,7 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
     job.node.task_mounters(job.names()).await?;
     let sources = job.sources().await?;
     for source in &sources {
-        job.runtime().mount_log(source).await?;
+        job.runtime().storage().mount_log(source).await?;
     }
     let folders: Vec<_> = sources.iter().map(|it| it.mountpoint.clone()).collect();
     let usages = job.measure(&folders).await?;
@@ -35,14 +36,14 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
         } else {
             staging.stage_in_pool(copy, 0).await?
         };
-        let present = swarm_transfer::usage(&folder).await?;
+        let present = swarm_storage::transfer::usage(&folder).await?;
         // Nothing is copied before all volumes are known to fit.
         needed.bytes += usage.bytes.saturating_sub(present.bytes);
         needed.files += usage.files.saturating_sub(present.files);
         if source.is_pooled {
-            swarm_transfer::check_space(&folder, needed)?;
+            swarm_storage::transfer::check_space(&folder, needed)?;
         } else {
-            job.runtime().reserve_in_pool(needed.bytes).await?;
+            job.runtime().storage().reserve_in_pool(needed.bytes).await?;
         }
         let mirror = Mirror::new(
             source.mountpoint.clone(),
@@ -61,7 +62,7 @@ pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
 
 struct Conversion<'j> {
     runtime: &'j Runtime,
-    source: swarm_runtime::Volume,
+    source: swarm_storage::volumes::Volume,
     mirror: Mirror,
     /// The files of the new copy.
     folder: PathBuf,
@@ -74,23 +75,23 @@ impl Copier for Conversion<'_> {
     fn precopy<'a>(&'a mut self, writers: &'a Writers) -> Copied<'a> {
         Box::pin(async move {
             self.mirror.precopy(writers).await?;
-            Ok(swarm_transfer::sync(&self.folder).await?)
+            Ok(swarm_storage::transfer::sync(&self.folder).await?)
         })
     }
 
     fn finish(&mut self) -> Copied<'_> {
         Box::pin(async move {
             // Without the mount, the new copy would lack a log that is outside the pool.
-            self.runtime.mount_log(&self.source).await?;
-            self.runtime.touch_log(&self.source).await?;
+            self.runtime.storage().mount_log(&self.source).await?;
+            self.runtime.storage().touch_log(&self.source).await?;
             self.mirror.finish(&Writers::default()).await?;
-            Ok(self.runtime.check_log_mount(&self.source).await?)
+            Ok(self.runtime.storage().check_log_mount(&self.source).await?)
         })
     }
 
     fn publish(&mut self) -> Copied<'_> {
         Box::pin(async move {
-            swarm_transfer::sync(&self.folder).await?;
+            swarm_storage::transfer::sync(&self.folder).await?;
             let mark = new_mark(self.volume, self.operation);
             let records = self.volume.images.clone();
             Ok(self.staging.publish(copy_name(self.volume), mark, records).await?)

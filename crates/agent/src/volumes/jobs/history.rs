@@ -12,8 +12,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use swarm_proto::v1::transfer_request::open::Step;
 use swarm_proto::v1::transfer_request::{HistoryRecord, OfferHistory, Snapshot};
 use swarm_proto::{field, v1};
-use swarm_runtime::{KeptSnapshot, VolumeSnapshot};
-use swarm_transfer::{Progress, btrfs};
+use swarm_storage::transfer::{Progress, btrfs};
+use swarm_storage::volumes::{KeptSnapshot, VolumeSnapshot};
 use swarm_types::fault::CopyFault;
 use swarm_types::history::SnapshotReason;
 use swarm_types::{Timestamp, VolumeId};
@@ -151,7 +151,7 @@ impl<'a> HistorySender<'a> {
 
     /// Learns what the receiver has, and returns what it wants, oldest first.
     async fn offer(&mut self) -> Result<Vec<KeptSnapshot>, CopyFailure> {
-        let mut own = self.job.runtime().history_of(self.target.volume).await?;
+        let mut own = self.job.runtime().storage().history_of(self.target.volume).await?;
         if own.is_empty() {
             return Ok(own);
         }
@@ -190,7 +190,8 @@ impl<'a> HistorySender<'a> {
                 images: snapshot.images.iter().map(Into::into).collect(),
             }),
         });
-        let pool = self.job.runtime().pool_root();
+        let storage = self.job.runtime().storage();
+        let pool = storage.pool_root();
         let parent = parent.as_ref().map(|it| it.path.as_path());
         let (writer, reader) = duplex(PIECE);
         let progress = Progress::default();

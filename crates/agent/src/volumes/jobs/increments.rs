@@ -3,8 +3,8 @@
 use swarm_proto::field;
 use swarm_proto::v1::transfer_request::open::Step;
 use swarm_proto::v1::transfer_request::{ListSnapshots, Publish, Snapshot};
-use swarm_runtime::{StagingDir, Volume, VolumeSnapshot};
-use swarm_transfer::{Error, btrfs};
+use swarm_storage::transfer::{Error, btrfs};
+use swarm_storage::volumes::{StagingDir, Volume, VolumeSnapshot};
 use swarm_types::CopyId;
 use swarm_types::fault::{CopyFault, JobFault};
 use tokio::io::duplex;
@@ -48,12 +48,12 @@ impl<'j> Increments<'j> {
         let newest_common = |own: Vec<VolumeSnapshot>| {
             own.into_iter().rfind(|it| end.snapshots.contains(&field::put_id(it.id)))
         };
-        let kept = newest_common(job.runtime().volume_snapshots(&source.name).await?);
+        let kept = newest_common(job.runtime().storage().volume_snapshots(&source.name).await?);
         let lasting = kept.as_ref().map(|it| it.id);
         let common = newest_common(staging.snapshots().await?).or(kept);
         let mut full_bytes = 0;
         if common.is_none() {
-            full_bytes = swarm_transfer::usage(&source.mountpoint).await?.bytes;
+            full_bytes = swarm_storage::transfer::usage(&source.mountpoint).await?.bytes;
             job.estimate().total_bytes += full_bytes;
         }
         Ok(Some(Self { job, staging, target, source, common, lasting, closer: None, full_bytes }))
@@ -101,7 +101,11 @@ impl<'j> Increments<'j> {
             && ended.as_ref().is_err_and(is_btrfs_failure)
         {
             // The same difference would fail again, so the next attempt must do without this parent.
-            self.job.runtime().remove_volume_snapshot(&self.source.name, parent.id).await?;
+            self.job
+                .runtime()
+                .storage()
+                .remove_volume_snapshot(&self.source.name, parent.id)
+                .await?;
         }
         ended?;
         self.common = Some(snapshot);
@@ -120,7 +124,8 @@ impl<'j> Increments<'j> {
             bytes: if parent.is_some() { 0 } else { self.full_bytes },
             history: None,
         });
-        let pool = self.job.runtime().pool_root();
+        let storage = self.job.runtime().storage();
+        let pool = storage.pool_root();
         let parent = parent.as_ref().map(|it| it.path.as_path());
         let (writer, reader) = duplex(PIECE);
         let sent = btrfs::send(pool, &snapshot.path, parent, writer, rate_limit, &self.job.copied);

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
-use swarm_runtime::{Permit, Runtime, StagingDir};
-use swarm_transfer::{Progress, Usage};
+use swarm_runtime::{Permit, Runtime};
+use swarm_storage::transfer::{Progress, Usage};
+use swarm_storage::volumes::StagingDir;
 use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_job::{ImagePull, VolumeJob};
@@ -92,18 +93,18 @@ impl Job {
     }
 
     pub(super) async fn staging_dir(&self) -> Result<StagingDir, CopyFailure> {
-        Ok(self.runtime().staging_dir(self.spec.id.to_string()).await?)
+        Ok(self.runtime().storage().staging_dir(self.spec.id.to_string()).await?)
     }
 
     /// The local volumes. Fails unless each one is the current copy, so no older data is ever sent.
-    pub(super) async fn sources(&self) -> Result<Vec<swarm_runtime::Volume>, CopyFailure> {
+    pub(super) async fn sources(&self) -> Result<Vec<swarm_storage::volumes::Volume>, CopyFailure> {
         let mut sources = Vec::new();
         for volume in &self.spec.volumes {
             let name = volume.name();
-            let mark = self.runtime().reported_volume(name).await?.and_then(|it| it.mark);
+            let mark = self.runtime().storage().reported_volume(name).await?.and_then(|it| it.mark);
             let is_current =
                 mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
-            match self.runtime().volume(name).await? {
+            match self.runtime().storage().volume(name).await? {
                 Some(source) if is_current => sources.push(source),
                 _ => return Err(JobFault::NotCurrent { volume: name.to_owned() }.into()),
             }
@@ -115,7 +116,7 @@ impl Job {
     pub(super) async fn measure(&self, folders: &[PathBuf]) -> Result<Vec<Usage>, CopyFailure> {
         let mut usages = Vec::new();
         for folder in folders {
-            usages.push(swarm_transfer::usage(folder).await?);
+            usages.push(swarm_storage::transfer::usage(folder).await?);
         }
         self.estimate().total_bytes = usages.iter().map(|usage| usage.bytes).sum();
         Ok(usages)
@@ -234,7 +235,7 @@ pub(super) async fn is_published(
     volume: &Volume,
     operation: OperationId,
 ) -> Result<bool, CopyFailure> {
-    let copy = runtime.reported_volume(copy_name(volume)).await?;
+    let copy = runtime.storage().reported_volume(copy_name(volume)).await?;
     Ok(copy.is_some_and(|it| it.mark == Some(new_mark(volume, operation))))
 }
 

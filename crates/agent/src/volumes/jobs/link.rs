@@ -11,7 +11,7 @@ use swarm_proto::v1::transfer_request::open::Step;
 use swarm_proto::v1::transfer_request::{self, Open};
 use swarm_proto::v1::transfer_response::{self, End};
 use swarm_proto::{field, v1};
-use swarm_transfer::{Destination, Error, Pass};
+use swarm_storage::transfer::{Destination, Error, Pass};
 use swarm_types::fault::{CopyFault, JobFault, Output};
 use swarm_types::text::causes;
 use swarm_types::{OperationId, VolumeId};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use swarm_runtime::{NewVolume, StagingDir};
+use swarm_storage::volumes::{NewVolume, StagingDir};
 use swarm_types::Volume;
 use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::history::{RestoreSource, SourceKind};
@@ -59,11 +59,11 @@ async fn open(
     job: &Job,
     source: &RestoreSource,
     staging: &StagingDir,
-) -> Result<swarm_runtime::Volume, CopyFailure> {
+) -> Result<swarm_storage::volumes::Volume, CopyFailure> {
     let name = source.volume.clone();
     if source.kind == SourceKind::Current {
         current_records(job, source).await?;
-        let volume = job.runtime().volume(&name).await?;
+        let volume = job.runtime().storage().volume(&name).await?;
         return volume.ok_or_else(|| JobFault::NotCurrent { volume: name }.into());
     }
     let Some(mountpoint) = staging.host_folder(Path::new(&name)).await? else {
@@ -72,7 +72,7 @@ async fn open(
     if staging.is_inside(&mountpoint).await? {
         return Err(JobFault::FolderHasVolumes { path: name }.into());
     }
-    Ok(swarm_runtime::Volume {
+    Ok(swarm_storage::volumes::Volume {
         name,
         driver: String::new(),
         mountpoint,
@@ -89,7 +89,7 @@ async fn current_records(
     job: &Job,
     source: &RestoreSource,
 ) -> Result<Vec<ImageRecord>, CopyFailure> {
-    let copy = job.runtime().reported_volume(&source.volume).await?.unwrap_or_default();
+    let copy = job.runtime().storage().reported_volume(&source.volume).await?.unwrap_or_default();
     if copy.mark.is_none_or(|mark| mark.id.as_str() != source.id) {
         return Err(JobFault::NotCurrent { volume: source.volume.clone() }.into());
     }
@@ -116,7 +116,7 @@ async fn publish(
     } else {
         let files = snapshot.folder(&source.volume).map(Path::to_owned);
         let files = files.ok_or_else(|| CopyFailure::bug("a snapshot is missing"))?;
-        swarm_transfer::sync(&files).await?;
+        swarm_storage::transfer::sync(&files).await?;
         staging.stage_folder(copy, files).await?;
     }
     Ok(staging.publish(name, new_mark(volume, job.spec.id), records).await?)

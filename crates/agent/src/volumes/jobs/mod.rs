@@ -31,7 +31,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
-use swarm_runtime::{NewVolume, Pool};
+use swarm_runtime::Permits;
+use swarm_storage::volumes::NewVolume;
 use swarm_supervisor::supervise;
 use swarm_types::fault::JobFault;
 use swarm_types::history::HistoryPolicy;
@@ -113,9 +114,9 @@ pub(crate) struct Jobs {
     credentials: Credentials,
     pub(super) standalone: Option<Arc<dyn Standalone>>,
     peer_images: PeerImages,
-    scheduled: Pool,
+    scheduled: Permits,
     /// Full copies for a standby. They wait for no backup, and incremental rounds wait for nothing.
-    first_copies: Pool,
+    first_copies: Permits,
     backfills: history::Backfills,
 }
 
@@ -130,8 +131,8 @@ impl Jobs {
             credentials,
             standalone,
             peer_images,
-            scheduled: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
-            first_copies: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
+            scheduled: Permits::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
+            first_copies: Permits::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
             backfills: history::Backfills::default(),
         }
     }
@@ -226,7 +227,7 @@ impl NodeVolumes {
             for volume in &moved {
                 for source in &volume.activity.moved_from {
                     if let Err(error) =
-                        self.runtime.set_aside_copy(volume.name(), source.copy).await
+                        self.runtime.storage().set_aside_copy(volume.name(), source.copy).await
                     {
                         warn!(volume = volume.name(), %error, "cannot rename the source of a move; retrying");
                     }
@@ -235,7 +236,7 @@ impl NodeVolumes {
             for volume in adopted {
                 let Some(required) = volume.required_copy() else { continue };
                 let local = NewVolume { name: volume.name().to_owned(), ..NewVolume::default() };
-                if let Err(error) = self.runtime.provide_copy(local, required).await {
+                if let Err(error) = self.runtime.storage().provide_copy(local, required).await {
                     warn!(volume = volume.name(), %error, "cannot adopt a copy; retrying");
                 }
             }
@@ -270,13 +271,13 @@ impl NodeVolumes {
         let ObsoleteCopy { name, copy, snapshot, keep_as } = obsolete;
         self.check_only_tasks(name).await?;
         // A copy without a mark has only its name.
-        let Some(copy) = copy else { return Ok(self.runtime.remove_volume(name).await?) };
+        let Some(copy) = copy else { return Ok(self.runtime.storage().remove_volume(name).await?) };
         if let Some(about) = keep_as {
-            self.runtime.retire_copy(name, *copy, about.clone()).await?;
+            self.runtime.storage().retire_copy(name, *copy, about.clone()).await?;
         } else if snapshot.is_empty() {
-            self.runtime.remove_stale_copy(name, *copy).await?;
+            self.runtime.storage().remove_stale_copy(name, *copy).await?;
         } else if let Ok(snapshot) = snapshot.parse() {
-            self.runtime.remove_unchanged_copy(name, *copy, snapshot).await?;
+            self.runtime.storage().remove_unchanged_copy(name, *copy, snapshot).await?;
         }
         Ok(())
     }
@@ -289,7 +290,7 @@ impl NodeVolumes {
                 let list = list.clone();
                 let is_obsolete =
                     move |name: &str| list.borrow().as_ref().is_some_and(|it| it.is_obsolete(name));
-                self.runtime.sweep_staging_dirs(Box::new(is_obsolete)).await;
+                self.runtime.storage().sweep_staging_dirs(Box::new(is_obsolete)).await;
             }
             let _ = timeout(RETRY_INTERVAL, list.changed()).await;
         }

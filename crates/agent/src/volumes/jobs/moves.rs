@@ -6,8 +6,8 @@ use futures::future::{BoxFuture, try_join_all};
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::v1::transfer_request::Prepare;
 use swarm_proto::v1::transfer_request::open::Step;
-use swarm_runtime::StagingDir;
-use swarm_transfer::{Baseline, Mirror, Writers};
+use swarm_storage::transfer::{Baseline, Mirror, Writers};
+use swarm_storage::volumes::StagingDir;
 use swarm_types::fault::{CopyFault, JobFault};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use tokio::time::{sleep, timeout};
@@ -122,7 +122,7 @@ async fn precopy(job: &Job, copiers: &mut Copiers<'_>) -> Result<(), CopyFailure
 async fn prepare_plain<'j>(
     job: &'j Job,
     link: &Link,
-    sources: &[swarm_runtime::Volume],
+    sources: &[swarm_storage::volumes::Volume],
 ) -> Result<Copiers<'j>, CopyFailure> {
     let plain: Vec<_> =
         job.spec.volumes.iter().zip(sources).filter(|(_, it)| !it.is_pooled).collect();
@@ -156,7 +156,7 @@ async fn prepare_plain<'j>(
 async fn prepare_pooled<'j>(
     job: &'j Job,
     link: &Link,
-    sources: &[swarm_runtime::Volume],
+    sources: &[swarm_storage::volumes::Volume],
     staging: &'j StagingDir,
 ) -> Result<Copiers<'j>, CopyFailure> {
     let mut copiers = Copiers::new();

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_runtime::{HistorySettings, Runtime, Volume};
+use swarm_runtime::Runtime;
+use swarm_storage::volumes::{HistorySettings, Volume};
 use swarm_types::history::{HistoryPolicy, HistorySnapshot, SnapshotReason};
 use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
 use swarm_types::{IdSource, OperationId, Timestamp, VolumeId};
@@ -66,8 +67,8 @@ impl NodeVolumes {
     pub(in crate::volumes) async fn end_histories(&self) {
         for settings in stored_settings(&self.runtime).await.into_values() {
             let ended = HistorySettings { is_active: false, ..settings };
-            self.runtime.set_history_fault(&ended, None);
-            if let Err(error) = self.runtime.save_history_settings(ended).await {
+            self.runtime.storage().set_history_fault(&ended, None);
+            if let Err(error) = self.runtime.storage().save_history_settings(ended).await {
                 warn!(%error, "cannot end the history of a volume");
             }
         }
@@ -90,7 +91,7 @@ impl NodeVolumes {
                 if saved.get(&settings.volume) == Some(settings) {
                     continue;
                 }
-                match self.runtime.save_history_settings(settings.clone()).await {
+                match self.runtime.storage().save_history_settings(settings.clone()).await {
                     Ok(()) => drop(saved.insert(settings.volume, settings.clone())),
                     Err(error) => {
                         warn!(volume = settings.name, %error, "cannot store a history period; retrying");
@@ -99,7 +100,7 @@ impl NodeVolumes {
             }
             // An ended history can start again, so its settings count until its last snapshot expires.
             if known.values().any(|it| !it.is_active)
-                && let Ok(stored) = self.runtime.history_settings().await
+                && let Ok(stored) = self.runtime.storage().history_settings().await
             {
                 known.retain(|id, it| it.is_active || stored.iter().any(|it| it.volume == *id));
                 saved.retain(|id, _| known.contains_key(id));
@@ -110,7 +111,7 @@ impl NodeVolumes {
 }
 
 async fn stored_settings(runtime: &Runtime) -> BTreeMap<VolumeId, HistorySettings> {
-    let stored = runtime.history_settings().await.unwrap_or_else(|error| {
+    let stored = runtime.storage().history_settings().await.unwrap_or_else(|error| {
         warn!(%error, "cannot read the history settings; waiting for the managers");
         Vec::new()
     });
@@ -131,7 +132,7 @@ impl Schedule {
             if settings.is_active {
                 groups.entry(settings.group).or_default().push(settings.clone());
             } else {
-                runtime.set_history_fault(settings, None);
+                runtime.storage().set_history_fault(settings, None);
             }
         }
         while self.tasks.try_join_next().is_some() {}
@@ -160,7 +161,7 @@ async fn run(runtime: Runtime, latest: watch::Receiver<Group>) {
             return;
         }
         for settings in latest.borrow().iter() {
-            runtime.set_history_fault(settings, timer.lasting.clone().map(|it| it.0));
+            runtime.storage().set_history_fault(settings, timer.lasting.clone().map(|it| it.0));
         }
         // On a slow disk, the writers must still run for most of the time.
         let wall = Timestamp::now().since(Timestamp(0));
@@ -213,7 +214,9 @@ impl Timer {
         let mut present = Vec::new();
         let mut copies = Vec::new();
         for settings in group {
-            if let Some(copy) = runtime.history_source(settings).await?.filter(|it| it.is_pooled) {
+            if let Some(copy) =
+                runtime.storage().history_source(settings).await?.filter(|it| it.is_pooled)
+            {
                 present.push(settings.clone());
                 copies.push(copy);
             }
@@ -242,14 +245,14 @@ async fn take(
     sources: &[Volume],
 ) -> Result<(), CopyFailure> {
     // After a snapshot, even overwrites need free space.
-    runtime.reserve_in_pool(0).await?;
+    runtime.storage().reserve_in_pool(0).await?;
     let id: OperationId = IdSource::system().draw();
     let name = format!("periodic-{id}");
     let saved = save(runtime, group, sources, id, name.clone()).await;
-    runtime.sweep_staging_dirs(Box::new(move |it| it == name)).await;
+    runtime.storage().sweep_staging_dirs(Box::new(move |it| it == name)).await;
     if saved.is_err() {
         for settings in group {
-            runtime.discard_history(settings.volume, id).await?;
+            runtime.storage().discard_history(settings.volume, id).await?;
         }
     }
     saved
@@ -262,7 +265,7 @@ async fn save(
     id: OperationId,
     staging: String,
 ) -> Result<(), CopyFailure> {
-    let staging = runtime.staging_dir(staging).await?;
+    let staging = runtime.storage().staging_dir(staging).await?;
     let max_pause = group.first().map_or(DEFAULT_MAX_PAUSE, |it| it.max_pause);
     let rules = PauseRules::fixed(sources, max_pause);
     let mut taken = LocalSnapshot::take(runtime, sources, &staging, rules).await?;

@@ -13,8 +13,8 @@ use swarm_proto::v1::transfer_request::open::Step;
 use swarm_proto::v1::transfer_request::{self, Prepare};
 use swarm_proto::v1::transfer_response::{self, End};
 use swarm_proto::{field, v1};
-use swarm_runtime::{NewVolume, StagingDir};
-use swarm_transfer::{Pass, Usage};
+use swarm_storage::transfer::{Pass, Usage};
+use swarm_storage::volumes::{NewVolume, StagingDir};
 use swarm_types::fault::{CopyFault, Output};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::OperationKind;
@@ -103,7 +103,7 @@ impl NodeVolumes {
         answers: &Answers,
     ) -> Result<End, Status> {
         let name = copy_name(volume);
-        let staging = self.runtime.staging_dir(format!("{}-{}", job.id, volume.id)).await;
+        let staging = self.runtime.storage().staging_dir(format!("{}-{}", job.id, volume.id)).await;
         let staging = staging.map_err(|error| failed(error.into()))?;
         let publishes = matches!(step, Step::Complete(true) | Step::Publish(_));
         let pooled = snapshots::Receiver { node: self, job, volume, staging: &staging };
@@ -125,7 +125,7 @@ impl NodeVolumes {
             }
             Step::Complete(is_final) => {
                 let completed = async {
-                    swarm_transfer::sync(&staging.files(name)).await?;
+                    swarm_storage::transfer::sync(&staging.files(name)).await?;
                     if is_final {
                         staging
                             .publish(name, new_mark(volume, job.id), volume.images.clone())
@@ -172,10 +172,10 @@ async fn prepare_folder(
 ) -> Result<End, CopyFailure> {
     let name = name.to_owned();
     let folder = staging.stage(NewVolume { name, labels, ..NewVolume::default() }).await?;
-    let present = swarm_transfer::usage(&folder).await?;
+    let present = swarm_storage::transfer::usage(&folder).await?;
     let bytes = bytes.saturating_sub(present.bytes);
     let files = files.saturating_sub(present.files);
-    swarm_transfer::check_space(&folder, Usage { bytes, files })?;
+    swarm_storage::transfer::check_space(&folder, Usage { bytes, files })?;
     // The folder itself counts as one file.
     Ok(End { has_files: present.files > 1, ..End::default() })
 }
@@ -213,7 +213,8 @@ async fn run_pass(
         {}
     };
     let folder = staging.files(name);
-    let received = async { tokio::join!(swarm_transfer::receive(&folder, pass, theirs), output).0 };
+    let received =
+        async { tokio::join!(swarm_storage::transfer::receive(&folder, pass, theirs), output).0 };
     tokio::select! {
         received = received => Ok(received?),
         never = forward(requests, writer) => match never {},

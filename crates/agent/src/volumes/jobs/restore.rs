@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use swarm_runtime::{Error, NewVolume, StagingDir};
-use swarm_transfer::restic::{self, Repository, Snapshot};
-use swarm_transfer::{Baseline, Folder, Mirror, Usage, Writers};
+use swarm_storage::transfer::restic::{self, Repository, Snapshot};
+use swarm_storage::transfer::{Baseline, Folder, Mirror, Usage, Writers};
+use swarm_storage::volumes::Error;
+use swarm_storage::volumes::{NewVolume, StagingDir};
 use swarm_types::Volume;
 use swarm_types::fault::{CopyFault, JobFault};
 use swarm_types::history::SourceKind;
@@ -51,7 +52,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
         if !is_published(job.runtime(), part.volume, job.spec.id).await? {
             let folder = part.stage_empty(snapshot.bytes).await?;
             repository.restore(&snapshot.id, &folder).await?;
-            swarm_transfer::sync(&folder).await?;
+            swarm_storage::transfer::sync(&folder).await?;
             part.publish(&snapshot.volume, snapshot.records).await?;
         }
     }
@@ -75,7 +76,7 @@ impl Part<'_> {
         let runtime = self.job.runtime();
         let source = &self.restore.source;
         let mut failure = self.missing();
-        let mut copies = runtime.reported_volumes().await?;
+        let mut copies = runtime.storage().reported_volumes().await?;
         copies.retain(|it| it.mark.is_some_and(|mark| Some(mark.id) == self.restore.old_copy));
         if let Some(copy) = copies.pop() {
             match self.restore_old_copy(copy).await {
@@ -84,7 +85,7 @@ impl Part<'_> {
             }
         }
         let id = source.id.parse().map_err(|_| self.missing())?;
-        let kept = runtime.find_in_history(&source.volume, id).await?.ok_or(failure)?;
+        let kept = runtime.storage().find_in_history(&source.volume, id).await?.ok_or(failure)?;
         // A fork has no history.
         self.check_owner(&source.id, &kept.about.stack, "")?;
         let copy = self.new_copy(&kept.labels).await?;
@@ -100,24 +101,24 @@ impl Part<'_> {
         if let Some((id, _)) = mounters.running().next() {
             return Err(JobFault::WriterRuns { container: id.clone() }.into());
         }
-        let old = runtime.volume(&copy.name).await?.ok_or_else(|| self.missing())?;
+        let old = runtime.storage().volume(&copy.name).await?.ok_or_else(|| self.missing())?;
         if old.is_pooled {
             let rules = self.job.pause_rules();
             let snapshot = LocalSnapshot::take_pooled(runtime, &old, self.staging, rules).await?;
             self.staging.stage_clone(self.new_copy(&old.labels).await?, snapshot).await?;
         } else {
-            let usage = swarm_transfer::usage(&old.mountpoint).await?;
+            let usage = swarm_storage::transfer::usage(&old.mountpoint).await?;
             self.job.estimate().total_bytes += usage.bytes;
             let folder = self.stage_empty(usage.bytes).await?;
             let target = Box::new(Folder(folder.clone()));
             let progress = self.job.copied.clone();
             let mut mirror = Mirror::new(old.mountpoint, target, Baseline::Empty, None, progress);
             mirror.finish(&Writers::default()).await?;
-            swarm_transfer::sync(&folder).await?;
+            swarm_storage::transfer::sync(&folder).await?;
         }
         mounters.check_no_start().await?;
         // A removal or a rename meanwhile would have given the new copy other files.
-        let after = runtime.reported_volume(&copy.name).await?.and_then(|it| it.mark);
+        let after = runtime.storage().reported_volume(&copy.name).await?.and_then(|it| it.mark);
         if after.map(|it| it.id) != Some(mark.id) {
             return Err(self.missing());
         }
@@ -145,7 +146,7 @@ impl Part<'_> {
 
     /// The `saved` labels count only for a volume that comes back under its own name.
     async fn new_copy(&self, saved: &BTreeMap<String, String>) -> Result<NewVolume, CopyFailure> {
-        let labels = match self.job.runtime().volume(self.volume.name()).await? {
+        let labels = match self.job.runtime().storage().volume(self.volume.name()).await? {
             _ if !self.replaces => BTreeMap::new(),
             Some(current) => current.labels,
             None if self.restore.source.volume == self.volume.name() => saved.clone(),
@@ -236,7 +237,7 @@ async fn stage_plain(
     bytes: u64,
 ) -> Result<PathBuf, CopyFailure> {
     let folder = staging.stage(volume).await?;
-    swarm_transfer::check_space(&folder, Usage { bytes, files: 0 })?;
+    swarm_storage::transfer::check_space(&folder, Usage { bytes, files: 0 })?;
     Ok(folder)
 }
 

@@ -13,14 +13,16 @@ use crate::volumes::CopyFailure;
 pub(super) async fn take(job: &Job) -> Result<PhaseResult, CopyFailure> {
     // A replayed request must neither replace nor discard the snapshots of the first one.
     for name in job.names() {
-        if job.runtime().find_in_history(&name, job.spec.id).await?.is_some() {
+        if job.runtime().storage().find_in_history(&name, job.spec.id).await?.is_some() {
             return Err(JobFault::PointInterrupted.into());
         }
     }
     let result = keep(job).await;
     if result.is_err() {
         for volume in &job.spec.volumes {
-            if let Err(error) = job.runtime().discard_history(volume.id, job.spec.id).await {
+            if let Err(error) =
+                job.runtime().storage().discard_history(volume.id, job.spec.id).await
+            {
                 warn!(volume = volume.name(), %error, "cannot remove an incomplete restore point");
             }
         }

@@ -92,7 +92,7 @@ impl Job {
     /// A standby copy cannot take the name of an old copy that a plain container mounts.
     async fn prepare_failover(&self) -> Result<PhaseResult, CopyFailure> {
         // A pool that is read-only, or whose file was deleted, still shows its copies.
-        if let Some(fault) = self.runtime().pool_report().and_then(|it| it.fault) {
+        if let Some(fault) = self.runtime().storage().pool_report().and_then(|it| it.fault) {
             return Err(fault.into());
         }
         pull_images(&self.node, &self.spec.images).await?;
@@ -102,10 +102,10 @@ impl Job {
 
     /// Deletes the source of a move.
     async fn remove_moved_copy(&self) -> Result<PhaseResult, CopyFailure> {
-        for copy in self.runtime().reported_volumes().await? {
+        for copy in self.runtime().storage().reported_volumes().await? {
             if let Some(mark) = copy.mark.filter(|mark| mark.id.as_str() == self.operation.copy) {
                 self.node.check_only_tasks(&copy.name).await?;
-                self.runtime().remove_stale_copy(&copy.name, mark.id).await?;
+                self.runtime().storage().remove_stale_copy(&copy.name, mark.id).await?;
             }
         }
         Ok(done(OperationPhase::Copying))

@@ -83,7 +83,7 @@ async fn is_idle(job: &Job, transfers: &[Increments<'_>]) -> Result<bool, CopyFa
         let standby = volume.activity.standby.as_ref().filter(|it| Some(it.node) == job.spec.peer);
         let is_current = standby.is_some_and(|it| it.snapshot == common.id.as_str())
             && common.created_at.elapsed().is_ok_and(|age| age < MAX_IDLE)
-            && job.runtime().is_unchanged_since(volume.name(), common.id).await?;
+            && job.runtime().storage().is_unchanged_since(volume.name(), common.id).await?;
         if !is_current {
             return Ok(false);
         }

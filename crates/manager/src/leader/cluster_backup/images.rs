@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use swarm_crypto::tls::Credentials;
 use swarm_state::{Referrer, Snapshot};
-use swarm_transfer::Error;
-use swarm_transfer::restic::{Repository, Snapshot as SavedImage};
+use swarm_storage::transfer::Error;
+use swarm_storage::transfer::restic::{Repository, Snapshot as SavedImage};
 use swarm_types::NodeId;
 use swarm_types::fault::{ClusterBackupFault, CopyFault};
 use swarm_types::image::{ImageRef, familiar};

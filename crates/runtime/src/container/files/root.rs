@@ -232,7 +232,7 @@ impl Bind {
             let mounted = top.open(&self.target, OFlags::PATH)?;
             forbid_writing(&mounted)?;
             if self.is_recursive {
-                swarm_transfer::forbid_writing_below(proc(&mounted).as_ref())?;
+                swarm_storage::transfer::forbid_writing_below(proc(&mounted).as_ref())?;
             }
         }
         Ok(())

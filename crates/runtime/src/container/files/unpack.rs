@@ -22,7 +22,7 @@ use tar::{Archive, Entry, EntryType, Header};
 use super::pack::{ATTRIBUTE, CAPABILITY};
 use super::root::{Top, proc};
 use crate::free_space::FreeSpace;
-use crate::volumes::clear;
+use swarm_storage::volumes::clear;
 
 /// Most bytes of names and attributes of a file, which are read into memory.
 const HEADERS: u64 = 1 << 20;

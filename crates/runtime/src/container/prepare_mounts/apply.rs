@@ -10,11 +10,11 @@ use swarm_types::spec::SERVICE_ID_LABEL;
 use swarm_types::spec::mount::anonymous_prefix;
 
 use super::{Missing, Plan, Use, bad, own_volumes, target, unmounted};
+use crate::container::fill::{self, Filling};
+use crate::container::subpath;
 use crate::container::{ContainerConfig, RecordExtension, StoredVolume, control, list};
-use crate::volumes::fill::{self, Filling};
-use crate::volumes::log::{Log, may_be_split};
-use crate::volumes::{Held, NewVolume, options, store, subpath};
 use crate::{Error, Runtime};
+use swarm_storage::volumes::{self, Held, NewVolume, options, store};
 
 impl Runtime {
     /// The paths at which a container would get anonymous volumes, because its image declares them.
@@ -64,20 +64,20 @@ impl Runtime {
         if volumes.is_empty() {
             return Ok(None);
         }
-        let held = self.hold_volumes(turns(&config.id, &plan.stored_volumes())).await?;
+        let held = self.storage().hold_volumes(turns(&config.id, &plan.stored_volumes())).await?;
         let rootfs = rootfs.to_vec();
         let reserve = self.options.disk_reserve;
         let forbidden = plan.forbidden.clone();
-        let events = self.events.clone();
+        let host = self.clone();
         let required = config.required_volumes.clone();
         let work = move |dir: &Path| {
             if let Some(name) = required.into_iter().find(|name| !dir.join(name).exists()) {
                 let why = "it was removed with the container that it comes from".to_owned();
-                return Err(Error::BadVolume { name, why });
+                return Err(volumes::Error::BadVolume { name, why }.into());
             }
             for volume in &volumes {
-                crate::volumes::create(dir, volume, &events)?;
-                mount(dir, &volume.name)?;
+                volumes::create(dir, volume, &host)?;
+                volumes::mount(dir, &volume.name)?;
                 let label = format!("volume {}", volume.name);
                 control::refuse(&store::data(dir, &volume.name), &label, &forbidden)?;
             }
@@ -96,20 +96,22 @@ impl Runtime {
         if extension.volumes.is_empty() {
             return Ok(());
         }
-        let held = self.hold_volumes(turns(id, &extension.volumes)).await?;
+        let held = self.storage().hold_volumes(turns(id, &extension.volumes)).await?;
         let id = id.to_owned();
         let volumes = extension.volumes.clone();
         let work = move |dir: &Path| {
             for (index, volume) in volumes.iter().enumerate() {
-                mount(dir, &volume.name)?;
+                volumes::mount(dir, &volume.name)?;
                 if volume.subpath.is_empty() {
                     continue;
                 }
                 let place = subpath::place(dir, &id, index);
                 let data = store::data(dir, &volume.name);
-                subpath::show(&data, &volume.subpath, &place).map_err(|why| Error::BadVolume {
-                    name: volume.name.clone(),
-                    why: format!("its subpath {:?}: {why}", volume.subpath),
+                subpath::show(&data, &volume.subpath, &place).map_err(|why| {
+                    volumes::Error::BadVolume {
+                        name: volume.name.clone(),
+                        why: format!("its subpath {:?}: {why}", volume.subpath),
+                    }
                 })?;
             }
             Ok(())
@@ -126,7 +128,7 @@ impl Runtime {
         if extension.volumes.iter().all(|volume| volume.subpath.is_empty()) {
             return Ok(());
         }
-        let held = self.hold_volumes(turns(id, &[])).await?;
+        let held = self.storage().hold_volumes(turns(id, &[])).await?;
         let id = id.to_owned();
         let work = move |dir: &Path| {
             subpath::hide(dir, &id).map_err(Error::io("unmount a part of a volume"))
@@ -145,19 +147,20 @@ impl Runtime {
             return Ok(());
         }
         let used = extension.map(|extension| extension.volumes.as_slice()).unwrap_or_default();
-        let held = self.hold_volumes(turns(id, used)).await?;
+        let held = self.storage().hold_volumes(turns(id, used)).await?;
         let mut idle = Vec::new();
         // Finding the other users of a volume is slow, so only mounted volumes are checked.
-        let mounted = self.volumes().await?.into_iter().filter(|it| !it.options.is_empty());
+        let mounted =
+            self.storage().volumes().await?.into_iter().filter(|it| !it.options.is_empty());
         for name in mounted.map(|it| it.name) {
             let is_held = used.iter().any(|used| used.name == name);
             // If the volume is locked, its holder either releases it or creates a container that
             // will.
-            let turn = if extension.is_none() { self.volumes.try_lock(&name) } else { None };
+            let turn = if extension.is_none() { self.storage().try_hold(&name) } else { None };
             if !is_held && turn.is_none() {
                 continue;
             }
-            if self.users(&name).await?.iter().all(|user| user == id) {
+            if self.storage().users(&name).await?.iter().all(|user| user == id) {
                 idle.push((name, turn));
             }
         }
@@ -168,7 +171,7 @@ impl Runtime {
             shared = self.volume_users().await?;
             shared.retain(|_, users| users.iter().any(|user| *user != id));
         }
-        let events = self.events.clone();
+        let host = self.clone();
         let work = move |dir: &Path| {
             subpath::hide(dir, &id).map_err(Error::io("unmount a part of a volume"))?;
             for (name, _turn) in &idle {
@@ -178,7 +181,7 @@ impl Runtime {
             let mut own = own_volumes(dir, &prefix)?;
             own.retain(|name| !shared.contains_key(name));
             let mut unwanted = own.iter().filter(|name| !dir.join(name).join(store::LEFT).exists());
-            unwanted.try_for_each(|name| crate::volumes::remove(dir, name, &events))
+            Ok(unwanted.try_for_each(|name| volumes::remove(dir, name, &host))?)
         };
         self.change(&held, "release volumes", work).await
     }
@@ -205,11 +208,6 @@ impl Runtime {
             };
             self.on_disk("keep volumes", work).await
         })
-    }
-
-    /// The containers that use a volume.
-    pub(crate) async fn users(&self, volume: &str) -> Result<Vec<String>, Error> {
-        Ok(self.volume_users().await?.remove(volume).unwrap_or_default())
     }
 
     /// Ids of the containers, running or not, that have each volume, by the volume's name. Unused volumes are
@@ -272,27 +270,5 @@ fn source(path: &Path, missing: Missing) -> Result<(), Error> {
             .map_err(|why| bad(format!("make {}: {why}", path.display()))),
         Missing::Refused if !path.exists() => Err(Error::BindSourceMissing(path.to_owned())),
         Missing::Refused => Ok(()),
-    }
-}
-
-/// Mounts the file system that the volume's options name, or its log outside the pool.
-fn mount(dir: &Path, name: &str) -> Result<(), Error> {
-    let volume = store::read(dir, name)?;
-    let volume = volume.ok_or_else(|| Error::VolumeMissing { name: name.into() })?;
-    let bad = |why: String| Error::BadVolume { name: name.into(), why };
-    match options::mount_spec(&volume.options).map_err(bad)? {
-        None if volume.is_pooled && !volume.mountpoint.is_dir() => {
-            Err(bad("its pool is unavailable: `swarm doctor` says why".to_owned()))
-        }
-        None if may_be_split(dir, &volume) => Log::lock(dir, &volume)?.mount(),
-        None => Ok(()),
-        Some(mount_spec) => {
-            let mounted = options::mount(&mount_spec, &volume.mountpoint);
-            mounted.map_err(|why| bad(format!("mount its device: {why}")))?;
-            // Waits here if the server of a network file system does not answer. Otherwise runc would wait,
-            // and the container would occupy one of the few start permits. The result does not matter.
-            let _ = fs::metadata(&volume.mountpoint);
-            Ok(())
-        }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
 use swarm_client::Client;
-use swarm_transfer::restic::{Repository, Root, Snapshot};
+use swarm_storage::transfer::restic::{Repository, Root, Snapshot};
 use swarm_types::image::{ImageRef, familiar};
 
 use crate::cmd::all_done;

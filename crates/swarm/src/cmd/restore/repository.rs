@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use swarm_client::Client;
 use swarm_crypto::backup::FILE_IN_REPOSITORY;
 use swarm_planner::catalog_source;
-use swarm_transfer::restic::{Root, Snapshot, select};
+use swarm_storage::transfer::restic::{Root, Snapshot, select};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::text::human_duration;
 use swarm_types::{Secret, Sensitive};

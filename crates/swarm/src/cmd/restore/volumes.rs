@@ -11,7 +11,7 @@ use swarm_planner::{
     RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
     has_new_copy, plan_restore, unreported_address,
 };
-use swarm_transfer::restic::{Root, Snapshot};
+use swarm_storage::transfer::restic::{Root, Snapshot};
 use swarm_types::history;
 use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::node::NodeState;

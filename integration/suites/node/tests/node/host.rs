@@ -9,7 +9,7 @@ use std::process::Command;
 
 use node_test::{Node, Process, Ran, program};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
-use swarm_pool::{Pool, subvolume};
+use swarm_storage::pool::{Pool, subvolume};
 
 use crate::managers::signal;
 

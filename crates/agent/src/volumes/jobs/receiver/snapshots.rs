@@ -7,8 +7,8 @@ use std::time::Duration;
 use swarm_proto::v1::transfer_request::{HistoryRecord, OfferHistory, Publish, Snapshot};
 use swarm_proto::v1::transfer_response::End;
 use swarm_proto::{field, v1};
-use swarm_runtime::{KeptSnapshot, NewVolume, StagingDir, VolumeSnapshot};
-use swarm_transfer::btrfs;
+use swarm_storage::transfer::btrfs;
+use swarm_storage::volumes::{KeptSnapshot, NewVolume, StagingDir, VolumeSnapshot};
 use swarm_types::Volume;
 use swarm_types::fault::JobFault;
 use swarm_types::history::HistorySnapshot;
@@ -43,11 +43,11 @@ impl Receiver<'_> {
         let runtime = &self.node.runtime;
         let obsolete = self.node.jobs.list.borrow().as_ref().map(|it| it.obsolete.clone());
         let mut parents = self.staging.snapshots().await?;
-        for copy in runtime.reported_volumes().await? {
+        for copy in runtime.storage().reported_volumes().await? {
             let Some(mark) = copy.mark.filter(|it| it.volume == self.volume.id) else { continue };
             let mut going = obsolete.iter().flatten().filter(|it| it.snapshot.is_empty());
             if going.all(|it| it.copy != Some(mark.id)) {
-                parents.extend(runtime.volume_snapshots(&copy.name).await?);
+                parents.extend(runtime.storage().volume_snapshots(&copy.name).await?);
             }
         }
         Ok(parents)
@@ -55,7 +55,7 @@ impl Receiver<'_> {
 
     /// The files of one of these, or of a snapshot in this volume's history.
     async fn parent(&self, id: &[u8]) -> Result<PathBuf, CopyFailure> {
-        let history = self.node.runtime.history_of(self.volume.id).await?;
+        let history = self.node.runtime.storage().history_of(self.volume.id).await?;
         match history.into_iter().find(|it| field::put_id(it.about.id) == id) {
             Some(kept) => Ok(kept.path),
             None => Ok(find(self.parents().await?, id)?.path),
@@ -66,8 +66,8 @@ impl Receiver<'_> {
         let runtime = &self.node.runtime;
         let offered =
             offer.snapshots.into_iter().filter_map(|it| checked(self.volume, it)).collect();
-        let wanted = runtime.wanted_history(self.volume.id, offered).await?;
-        let own = runtime.history_of(self.volume.id).await?;
+        let wanted = runtime.storage().wanted_history(self.volume.id, offered).await?;
+        let own = runtime.storage().history_of(self.volume.id).await?;
         Ok(End {
             snapshots: own.iter().map(|it| field::put_id(it.about.id)).collect(),
             wanted: wanted.into_iter().map(field::put_id).collect(),
@@ -104,20 +104,21 @@ impl Receiver<'_> {
             Some(parent) => Some(self.parent(parent).await?),
             None => None,
         };
-        let capacity = runtime.reserve_in_pool(snapshot.bytes).await?;
+        let capacity = runtime.storage().reserve_in_pool(snapshot.bytes).await?;
         let target = self.staging.begin_snapshot(self.volume.name()).await?;
         let (writer, reader) = duplex(PIECE);
         // A stream that rewrites one block forever would never fill the pool.
         let max_bytes = capacity.saturating_mul(2);
+        let storage = runtime.storage();
         let received =
-            btrfs::receive(runtime.pool_root(), &target, parent.as_deref(), reader, max_bytes);
+            btrfs::receive(storage.pool_root(), &target, parent.as_deref(), reader, max_bytes);
         let received = tokio::select! {
             received = received => received,
             full = self.watch_space() => match full? {},
             never = forward(requests, writer) => match never {},
         };
         // A full pool is the better explanation of a failure, and a short stream can fill it too.
-        runtime.reserve_in_pool(0).await?;
+        runtime.storage().reserve_in_pool(0).await?;
         received?;
         if let Some(record) = snapshot.history {
             return self.keep_as_history(record, target).await;
@@ -129,7 +130,7 @@ impl Receiver<'_> {
     async fn watch_space(&self) -> Result<Infallible, CopyFailure> {
         loop {
             sleep(SPACE_INTERVAL).await;
-            self.node.runtime.reserve_in_pool(0).await?;
+            self.node.runtime.storage().reserve_in_pool(0).await?;
         }
     }
 
