@@ -7,7 +7,7 @@ use std::path::Path;
 use super::{Entry, TABLES};
 
 fn row(entry: &Entry) -> String {
-    let Entry { code, meaning, fields } = entry;
+    let Entry { code, meaning, fields, .. } = entry;
     let meaning = meaning.concat().trim().replace('|', "\\|");
     let fields = Vec::from_iter(fields.iter().map(|field| format!("`{field}`"))).join(", ");
     format!("| `{code}` | {meaning} | {fields} |")
@@ -49,4 +49,26 @@ fn every_table_is_listed() {
     let declared = code.lines().filter(|line| *line == "faults! {").count();
 
     assert_eq!(TABLES.len(), declared, "add the table to fault::TABLES");
+}
+
+/// Managers decode a stored fault by its code, and hash it with their own wording. With other words than the last
+/// release, they would refuse its backups, and stop beside its managers. `scripts/formats --record` adds new codes.
+#[test]
+fn released_faults_keep_their_wording() {
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../integration/suites/formats/faults.txt");
+    let line = |entry: &Entry| {
+        let letters = entry.wording.bytes().filter(|it| !it.is_ascii_whitespace() && *it != b'\\');
+        let sum = letters.fold(0_u32, |sum, it| sum.wrapping_mul(31).wrapping_add(it.into()));
+        format!("{} {sum:08x}", entry.code)
+    };
+    let current = BTreeSet::from_iter(TABLES.iter().flat_map(|(_, entries)| *entries).map(line));
+    let released = std::fs::read_to_string(&path).unwrap();
+
+    let reworded = Vec::from_iter(released.lines().filter(|it| !current.contains(*it)));
+
+    assert_eq!(reworded, [""; 0], "keep these rows, or give the new wording a new code");
+    if std::env::var_os("SWARM_RECORD_FAULTS").is_some() {
+        std::fs::write(&path, Vec::from_iter(current).join("\n") + "\n").unwrap();
+    }
 }

@@ -72,7 +72,7 @@ faults! {
             "service {service} was not rolled back: {} {volume} may have changed since {} started",
             if volume.starts_with('/') { "host folder" } else { "volume" },
             distinctive(image)
-        ), format!("if the earlier image can read that data, run `swarm service rollback --allow-downgrade {service}`");
+        ), format!("if the earlier image can read that data, run `swarm service rollback {service}`");
         /// The cluster refused the earlier spec, for example because another service has taken its port.
         RollbackRefused "rollback_refused" { why: String } => format!("not rolled back: {why}");
         /// A later deployment replaced this one before it ended.

@@ -9,6 +9,9 @@ pub struct Entry {
     pub meaning: &'static [&'static str],
     /// The names of its fields.
     pub fields: &'static [&'static str],
+    /// The source of its text and advice.
+    #[cfg(test)]
+    pub(super) wording: &'static str,
 }
 
 /// Declares an enum of faults, with its conversions to and from [`Fault`](super::Fault).
@@ -16,6 +19,8 @@ pub struct Entry {
 /// A row is `Variant "code" { field: Type } => text, advice;`. The advice is optional, and both expressions
 /// see references to the fields. A field of the type `Output` or `Box<…Fault>` is printed after the text, so the
 /// text must not repeat it.
+///
+/// The state hash covers the wording of a stored fault. So a released row that needs other words needs a new code.
 ///
 /// `Name includes Variant(OtherFault) { … }` also admits the faults of another table, under their own codes.
 macro_rules! faults {
@@ -43,6 +48,8 @@ macro_rules! faults {
                 code: $code,
                 meaning: &[$($doc),*],
                 fields: &[$($(stringify!($field)),*)?],
+                #[cfg(test)]
+                wording: stringify!($text $($advice)?),
             }),*];
 
             /// The untyped form, with the text and the advice.

@@ -149,8 +149,8 @@ faults! {
                 distinctive(image)
             ),
             format!(
-                "run `swarm service update --allow-downgrade --image {image} {service}` to start it anyway, or \
-                 name {newer} to keep that image"
+                "run `swarm service update --image {image} {service}` to start it anyway, or name {newer} to \
+                 keep that image"
             );
 
         /// The task waits for a service in its `depends_on`.
