@@ -6,8 +6,9 @@ use std::marker::PhantomData;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use prost::Message;
+use prost::{Message, Name};
 use swarm_disk::{AtomicWrite, Durability};
+use swarm_proto::migration;
 
 /// Ending of a file that is being written.
 const DRAFT: &str = "new";
@@ -19,7 +20,7 @@ pub(crate) struct RecordFiles<T> {
     kind: PhantomData<fn() -> T>,
 }
 
-impl<T: Message + Default> RecordFiles<T> {
+impl<T: Message + Name + Default> RecordFiles<T> {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         fs::set_permissions(dir, Permissions::from_mode(0o700))?;
@@ -36,7 +37,9 @@ impl<T: Message + Default> RecordFiles<T> {
                 fs::remove_file(path)?;
                 continue;
             }
-            match fs::read(&path).and_then(|bytes| T::decode(&*bytes).map_err(io::Error::other)) {
+            match fs::read(&path)
+                .and_then(|bytes| migration::decode(&bytes).map_err(io::Error::other))
+            {
                 Ok(record) => records.push(record),
                 Err(error) => tracing::error!(?path, %error, "cannot read a record"),
             }

@@ -6,6 +6,7 @@
 //! never fills in a default.
 //!
 //! - [`records`]: what is stored. Decoding is even stricter there.
+//! - [`migration`]: converts what versions before 0.9.0 have stored.
 //! - [`shared`]: many tasks that share templates.
 //! - [`canonical`]: the input of the state hash.
 //! - [`field`]: single fields of requests.
@@ -20,6 +21,7 @@ mod convert;
 mod error;
 pub mod field;
 pub mod levels;
+pub mod migration;
 pub mod records;
 mod refusal_code;
 mod schema;

@@ -12,12 +12,13 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, key_len, message, skip_field};
 use swarm_types::{Entry, Group, HashCheck, LEVEL, Object, Record, SnapshotHeader, known_level};
 
+use crate::canonical::Bytes;
 use crate::codec::{hash, maybe, mirror, need, offset, span, time};
 use crate::error::Why;
 use crate::levels::is_known;
 use crate::shared::{TemplateReader, TemplateWriter};
 use crate::v1::record::Record as Wire;
-use crate::{DecodeError, v1};
+use crate::{DecodeError, migration, v1};
 
 /// Number of `groups` in `Entry`.
 const GROUPS: u32 = 3;
@@ -140,7 +141,7 @@ impl RecordEncoder {
                 applied: header.applied,
                 at_ns: time::enc(&header.at),
                 clock_ahead_ns: offset::enc(&header.clock_ahead),
-                hash: hash::enc(&header.hash),
+                hash: header.hash.as_ref().map(hash::enc).unwrap_or_default(),
             }),
             Record::Object(Object::Task(task)) => {
                 let (task, template) = self.templates.place(task);
@@ -293,34 +294,30 @@ impl RecordDecoder {
 }
 
 /// The records of one snapshot. `next_chunk` gives its chunks in order, each of whole records; `None`
-/// ends them. Of no use after an error.
+/// ends them. A snapshot that may need a [`migration`] is read whole. Of no use after an error.
 pub fn records<C: AsRef<[u8]>, E: From<DecodeError>>(
     mut next_chunk: impl FnMut() -> Result<Option<C>, E>,
 ) -> impl Iterator<Item = Result<Record, E>> {
     let mut decoder = RecordDecoder::new();
-    let mut chunk = None::<C>;
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        loop {
-            let bytes = chunk.as_ref().map_or(&[][..], AsRef::as_ref);
-            let mut rest = &bytes[at..];
-            match decoder.next(&mut rest) {
-                Ok(None) => {}
-                Ok(Some(record)) => {
-                    at = bytes.len() - rest.len();
-                    return Some(Ok(record));
-                }
-                Err(error) => return Some(Err(error.into())),
+    let mut is_done = false;
+    let mut read_chunk = move || -> Result<Option<Vec<Record>>, E> {
+        let Some(chunk) = (if is_done { None } else { next_chunk()? }) else { return Ok(None) };
+        let mut bytes = chunk.as_ref();
+        if !decoder.begun && migration::is_old(bytes) {
+            let mut all = Bytes::new(bytes.to_vec());
+            while let Some(chunk) = next_chunk()? {
+                all.extend_from_slice(chunk.as_ref());
             }
-            match next_chunk() {
-                Ok(Some(next)) => {
-                    chunk = Some(next);
-                    at = 0;
-                }
-                Ok(None) => return None,
-                Err(error) => return Some(Err(error)),
-            }
+            is_done = true;
+            return Ok(Some(migration::convert(&all)?));
         }
+        let records = std::iter::from_fn(|| decoder.next(&mut bytes).transpose());
+        Ok(Some(records.collect::<Result<_, _>>()?))
+    };
+    std::iter::from_fn(move || read_chunk().transpose()).flat_map(|chunk| {
+        let (records, error) =
+            chunk.map_or_else(|error| (Vec::new(), Some(error)), |it| (it, None));
+        records.into_iter().map(Ok).chain(error.map(Err))
     })
 }
 
@@ -337,12 +334,12 @@ fn read_header(header: v1::SnapshotHeader) -> Result<SnapshotHeader, DecodeError
         applied: header.applied,
         at: time::dec(header.at_ns, "at_ns")?,
         clock_ahead: offset::dec(header.clock_ahead_ns, "clock_ahead_ns")?,
-        hash: hash::dec(header.hash, "hash")?,
+        hash: Some(hash::dec(header.hash, "hash")?),
     })
 }
 
 /// Removes the next record, with its length, from the front of `bytes`.
-fn cut<'a>(bytes: &mut &'a [u8], name: &str) -> Result<&'a [u8], DecodeError> {
+pub(crate) fn cut<'a>(bytes: &mut &'a [u8], name: &str) -> Result<&'a [u8], DecodeError> {
     let damaged = |error| DecodeError::new(name, Why::Damaged(error));
     let len = prost::decode_length_delimiter(&mut *bytes).map_err(damaged)?;
     let (part, rest) =

@@ -23,7 +23,7 @@ const FIRST_RELEASED_LEVEL: u32 = 2;
 /// Longest release in a refusal.
 const MAX_RELEASE_CHARS: usize = 40;
 
-static PRESENT: LazyLock<Schema> =
+pub(crate) static PRESENT: LazyLock<Schema> =
     LazyLock::new(|| Schema::parse(include_str!(concat!(env!("OUT_DIR"), "/schema.txt"))));
 
 /// The version of a program.

@@ -119,6 +119,9 @@ pub(crate) fn entry(record: v1::LogEntry) -> Result<LogEntry, RecordError> {
 /// Reads a stored entry and the tag of its predecessor.
 pub(crate) fn stored_entry(bytes: &[u8]) -> Result<(LogEntry, Tag), RecordError> {
     let mut record = v1::LogEntry::decode(bytes)?;
+    if let Some(Payload::Groups(groups)) = &mut record.payload {
+        *groups = swarm_proto::migration::entry(std::mem::take(groups));
+    }
     let after = std::mem::take(&mut record.after);
     let after = after.try_into().map_err(|_| RecordError::new("an entry has no valid tag"))?;
     Ok((entry(record)?, after))

@@ -174,10 +174,9 @@ impl State {
             }
         }
         let found = state_hash(&self.tables, &self.requests, self.at);
-        if found == header.hash {
-            Ok(())
-        } else {
-            Err(RestoreError::HashMismatch { stored: header.hash, found })
+        match header.hash {
+            Some(stored) if stored != found => Err(RestoreError::HashMismatch { stored, found }),
+            _ => Ok(()),
         }
     }
 }

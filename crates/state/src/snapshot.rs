@@ -413,7 +413,7 @@ impl Snapshot {
             applied: view.applied,
             at: view.at,
             clock_ahead: view.clock_ahead,
-            hash: self.hash(),
+            hash: Some(self.hash()),
         };
         let requests = view.requests.iter().map(|it| Record::Request(it.clone()));
         let objects = self.objects().map(Record::Object).chain(view.tables.side.records());

@@ -75,6 +75,18 @@ impl BackupSnapshot {
         snapshots.iter().rfind(|it| it.images.iter().any(|image| image == name))
     }
 
+    /// False if it was saved before snapshots named their cluster, stack and volume.
+    #[must_use]
+    pub const fn has_origin(&self) -> bool {
+        !self.cluster.is_empty() || !self.volume.is_empty()
+    }
+
+    /// Whether the two are known to show different data.
+    #[must_use]
+    pub fn has_other_origin_than(&self, other: &Self) -> bool {
+        self.has_origin() && other.has_origin() && self.origin() != other.origin()
+    }
+
     /// Such as `shop/k3f09xq2.0`. Snapshots of one origin show the same data at different times.
     #[must_use]
     pub fn origin(&self) -> String {

@@ -39,8 +39,8 @@ pub struct SnapshotHeader {
     pub at: ClusterTime,
     /// How far `at` was ahead of the leader's wall clock. The hash doesn't cover it.
     pub clock_ahead: ClockOffset,
-    /// The state hash there.
-    pub hash: [u8; 32],
+    /// The state hash there; `None` once the records were converted from an older format.
+    pub hash: Option<[u8; 32]>,
 }
 
 /// A request that was applied or aborted.

@@ -15,7 +15,7 @@ use sled::Batch;
 use swarm_crypto::KeyFile;
 use swarm_crypto::seal::{Kind, RecordPosition, Sealer};
 use swarm_disk::FreeSpace;
-use swarm_proto::{field, v1};
+use swarm_proto::{field, migration, v1};
 use swarm_sled::{Tree, TreeError};
 use swarm_types::{Task, TaskId, TaskStatus, Timestamp};
 
@@ -294,7 +294,8 @@ fn decode(name: Name, clear: &[u8], stored: &mut StoredState) -> Result<(), Stri
         Name::Target(id) => {
             let target = match clear.split_first() {
                 Some((&PURSUE, task)) => {
-                    let task = v1::Task::decode(task).map_err(|error| unreadable(&error))?;
+                    let task =
+                        migration::decode::<v1::Task>(task).map_err(|error| unreadable(&error))?;
                     let task = Task::try_from(task).map_err(|error| unreadable(&error))?;
                     StoredTarget::Pursue(Box::new(task))
                 }
@@ -318,7 +319,8 @@ fn decode(name: Name, clear: &[u8], stored: &mut StoredState) -> Result<(), Stri
             stored.targets.insert(id, target);
         }
         Name::Status(id) => {
-            let status = v1::TaskStatus::decode(clear).map_err(|error| unreadable(&error))?;
+            let status =
+                migration::decode::<v1::TaskStatus>(clear).map_err(|error| unreadable(&error))?;
             let status = TaskStatus::try_from(status).map_err(|error| unreadable(&error))?;
             stored.statuses.insert(id, status);
         }

@@ -10,6 +10,7 @@ use swarm_raft::Lane;
 use swarm_state::Snapshot;
 use swarm_storage::transfer::Error;
 use swarm_storage::transfer::restic::Root;
+use swarm_types::backup_snapshot::BackupSnapshot;
 use swarm_types::fault::{ClusterBackupFault, CopyFault};
 use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
 use swarm_types::object::volume_operation::{BackupRecord, OperationKind, OperationOutcome};
@@ -154,8 +155,12 @@ async fn observe(root: &Root, cluster: &Cluster) -> Result<RepositoryState, Erro
         (Some(_), _) | (None, Foreign) => Foreign,
         (None, Owned | Forced | Missing) => Missing,
         (None, Unclaimed) => {
-            let is_unused = root.cluster().snapshots().await?.is_empty();
-            if is_unused { root.claim().await.map(|()| Owned)? } else { Foreign }
+            // Only a cluster from before repositories had owners goes by its own id.
+            let is_own = |it: &BackupSnapshot| {
+                !it.has_origin() && cluster.repository_owner == cluster.id.as_str()
+            };
+            let is_free = root.cluster().snapshots().await?.iter().all(is_own);
+            if is_free { root.claim().await.map(|()| Owned)? } else { Foreign }
         }
     })
 }

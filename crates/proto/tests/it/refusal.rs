@@ -60,7 +60,7 @@ fn a_snapshot_of_a_newer_level_is_refused_before_the_rest_is_read() {
 
 #[test]
 fn a_snapshot_begins_with_its_only_header() {
-    let header = Record::Header(SnapshotHeader::default());
+    let header = Record::Header(SnapshotHeader { hash: Some([0; 32]), ..Default::default() });
     let mut once = Vec::new();
     let mut twice = Vec::new();
     RecordEncoder::new().push(&header, &mut once);
@@ -181,7 +181,10 @@ fn unknown_numbers_are_refused_in_every_enum() {
 fn snapshot(records: &[Record]) -> Vec<u8> {
     let mut encoder = RecordEncoder::new();
     let mut bytes = Vec::new();
-    encoder.push(&Record::Header(SnapshotHeader::default()), &mut bytes);
+    encoder.push(
+        &Record::Header(SnapshotHeader { hash: Some([0; 32]), ..Default::default() }),
+        &mut bytes,
+    );
     records.iter().for_each(|record| encoder.push(record, &mut bytes));
     bytes
 }

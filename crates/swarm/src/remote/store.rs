@@ -47,7 +47,11 @@ impl From<SshHost> for Logins {
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Stored {
     Ssh {
+        #[serde(default)]
         hosts: Vec<String>,
+        /// The only host, before 0.9.0.
+        #[serde(skip_serializing)]
+        host: Option<String>,
         cluster: Option<String>,
     },
     User {
@@ -64,9 +68,11 @@ enum Stored {
 impl Context {
     fn encode(&self) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         let stored = match self.clone() {
-            Self::Ssh(Logins { hosts, cluster }) => {
-                Stored::Ssh { hosts: hosts.iter().map(SshHost::to_string).collect(), cluster }
-            }
+            Self::Ssh(Logins { hosts, cluster }) => Stored::Ssh {
+                hosts: hosts.iter().map(SshHost::to_string).collect(),
+                host: None,
+                cluster,
+            },
             Self::User(UserContext { user, address, managers, root, chain, key, is_renewable }) => {
                 let key = Zeroizing::new(String::from_utf8_lossy(key.expose()).into_owned());
                 Stored::User { user, address, managers, root, chain, key, renewable: is_renewable }
@@ -78,9 +84,10 @@ impl Context {
     /// Drops the parser's error, which may quote the key.
     fn decode(bytes: &[u8]) -> Option<Self> {
         Some(match serde_json::from_slice(bytes).ok()? {
-            Stored::Ssh { hosts, .. } if hosts.is_empty() => return None,
-            Stored::Ssh { hosts, cluster } => {
-                let hosts = hosts.iter().map(|it| it.parse().ok()).collect::<Option<_>>()?;
+            Stored::Ssh { hosts, host: None, .. } if hosts.is_empty() => return None,
+            Stored::Ssh { hosts, host, cluster } => {
+                let hosts =
+                    hosts.iter().chain(&host).map(|it| it.parse().ok()).collect::<Option<_>>()?;
                 Self::Ssh(Logins { hosts, cluster })
             }
             Stored::User { user, address, managers, root, chain, key, renewable } => {

@@ -415,6 +415,15 @@ pub struct TaskVolume {
     pub lease: Option<VolumeLease>,
 }
 
+/// The labels of a mount that [`Volume::declared`] records: all but the bookkeeping of Docker and Swarm.
+#[must_use]
+pub fn declared_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let is_internal = |key: &str| key.starts_with("com.docker.") || key.starts_with("swarm.");
+    let mut declared = labels.clone();
+    declared.retain(|key, _| is_volume_option(key) || !is_internal(key));
+    declared
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -115,7 +115,7 @@ fn has_data_of(
             return volume.copy != CurrentCopy::Empty || snapshot.generation >= volume.generation;
         }
         // Another stack has used the name.
-        if volume.stack != snapshot.stack {
+        if snapshot.has_origin() && volume.stack != snapshot.stack {
             return false;
         }
         // The stack has had another volume of this name. Its snapshot stays a candidate, and
@@ -230,16 +230,15 @@ impl<'a> Candidate<'a, '_> {
     /// origin is its volume's id and lineage, which changes when a reset or an import replaces the
     /// data.
     fn check_origin(&self, chosen: &'a BackupSnapshot) -> RestoreSource<'a> {
-        let origin = chosen.origin();
         if self.records_other_origin(chosen) {
             // The state expects other data, and there are other snapshots that could be restored.
-            if self.own.iter().any(|snapshot| snapshot.origin() != origin) {
+            if self.own.iter().any(|snapshot| snapshot.has_other_origin_than(chosen)) {
                 return RestoreSource::InDoubt;
             }
             return RestoreSource::OneOfSeveralOrigins(chosen);
         }
         // The name has also belonged to another volume, or to this one before a reset.
-        if self.under_name.iter().any(|snapshot| snapshot.origin() != origin) {
+        if self.under_name.iter().any(|snapshot| snapshot.has_other_origin_than(chosen)) {
             return RestoreSource::OneOfSeveralOrigins(chosen);
         }
         RestoreSource::Snapshot(chosen)
@@ -251,7 +250,8 @@ impl<'a> Candidate<'a, '_> {
         if !volume.copy.has_data() {
             return false;
         }
-        volume.id.as_str() != snapshot.volume || volume.activity.lineage != snapshot.lineage
+        let is_other_volume = snapshot.has_origin() && volume.id.as_str() != snapshot.volume;
+        is_other_volume || volume.activity.lineage != snapshot.lineage
     }
 }
 

@@ -8,6 +8,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault};
 use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::labels::Kind;
+use swarm_types::object::volume::declared_labels;
 use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress,
@@ -29,7 +30,6 @@ use crate::data::placement::locate::locate;
 use crate::data::placement::target::{Rank, check_target, not_ready, ready};
 use crate::data::policy::backup_hook;
 use crate::data::policy::creation::blank_volume;
-use crate::data::policy::declaration::declared_labels;
 use crate::data::policy::history::stack_revision;
 use crate::data::repository_refusal;
 use crate::data::writers::orphan::{orphan_needs_force, orphaned_writer};

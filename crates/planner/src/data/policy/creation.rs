@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
 use swarm_types::labels::Kind;
+use swarm_types::object::volume::declared_labels;
 use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Meta, Node, Volume, VolumeId};
 
-use super::declaration::{claims, declared_labels};
+use super::declaration::claims;
 use crate::data::placement::locate::discover;
 use crate::facts::constraint;
 use crate::facts::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, users_of};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::labels::{Kind, check};
 use swarm_types::notice::Notice;
-use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, declared_labels};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
@@ -41,14 +41,6 @@ pub(crate) struct Declaration<'v> {
     pub(crate) volume: &'v Volume,
     stack: String,
     labels: Labels,
-}
-
-/// The labels of a mount that [`Volume::declared`] records: all but the bookkeeping of Docker and Swarm.
-pub(crate) fn declared_labels(labels: &Labels) -> Labels {
-    let is_internal = |key: &str| key.starts_with("com.docker.") || key.starts_with("swarm.");
-    let mut declared = labels.clone();
-    declared.retain(|key, _| is_volume_option(key) || !is_internal(key));
-    declared
 }
 
 impl Declarer<'_> {

@@ -16,6 +16,13 @@ impl Draw for Entry {
     }
 }
 
+impl Draw for SnapshotHeader {
+    fn draw(from: &mut Choices) -> Self {
+        let hash = Some(from.draw());
+        Self { applied: from.draw(), at: from.draw(), clock_ahead: from.draw(), hash }
+    }
+}
+
 impl Draw for RememberedRequest {
     fn draw(from: &mut Choices) -> Self {
         let outcome = if from.draw() { Ok(from.draw()) } else { Err(from.draw()) };
@@ -34,7 +41,6 @@ fields! {
     }
     AssignTask { task, node, primary, outlives_primary, generic, volumes, message }
     ObserveTask { task, node, session, status }
-    SnapshotHeader { applied, at, clock_ahead, hash }
     AbortReason { status_code, refusal_code, message }
     Origin { caller, command, run, is_deployer }
     PastChange { index, at, origin, object, before, merged }

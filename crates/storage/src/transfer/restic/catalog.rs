@@ -52,7 +52,12 @@ impl Repository {
     pub async fn catalog(&self, snapshot: &str) -> Result<Catalog, Error> {
         let file = NamedTempFile::with_prefix("swarm-catalog-");
         let file = file.map_err(Error::io("create a temporary file"))?;
-        self.load_file(snapshot, FILE, file.path()).await?;
+        if let Err(error) = self.load_file(snapshot, FILE, file.path()).await {
+            // Catalogs came together with the tags.
+            let all = self.snapshots().await.unwrap_or_default();
+            let has_none = all.iter().any(|it| it.id == snapshot && !it.has_origin());
+            return if has_none { Ok(Catalog::default()) } else { Err(error) };
+        }
         let read = move || Ok(serde_json::from_slice::<Catalog>(&fs::read(file.path())?)?);
         folder::blocking(read).await.map_err(Error::io("read the catalog"))
     }

@@ -214,9 +214,9 @@ pub fn select_for<'s>(
     let found = select(snapshots, wanted)?;
     let doubt = if wanted.is_some_and(|wanted| wanted != "latest") {
         return Ok(found);
-    } else if !stack.is_empty() && found.stack != stack {
+    } else if !stack.is_empty() && found.has_origin() && found.stack != stack {
         "the newest snapshot belongs to another stack, so only an admin can restore it"
-    } else if snapshots.iter().any(|it| it.origin() != found.origin()) {
+    } else if snapshots.iter().any(|it| it.has_other_origin_than(found)) {
         "the snapshots have several origins, because the volume was reset, replaced or created again"
     } else if found.cluster != cluster && snapshots.iter().any(|it| it.cluster == cluster) {
         "another cluster has saved the newest snapshot"

@@ -155,6 +155,8 @@ impl StoredSnapshot {
 #[serde(remote = "SnapshotReason", rename_all = "lowercase")]
 enum StoredReason {
     Periodic,
+    // Before 0.9.0, the restore point of a fork had a reason of its own.
+    #[serde(alias = "manual")]
     Release,
     Replaced,
     Removed,

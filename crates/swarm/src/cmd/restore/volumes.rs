@@ -162,7 +162,8 @@ async fn restore_one(
         taken_at: snapshot.taken.as_ref().map(|span| *span.end()),
         ..history::RestoreSource::backup(name, &snapshot.id)
     });
-    operation.stack = snapshot.stack.clone();
+    let recorded = listed.as_ref().filter(|_| !snapshot.has_origin());
+    operation.stack = recorded.map_or(&snapshot.stack, |it| &it.volume.stack).clone();
     match run(&operation, client, out).await {
         Err(error) if !error.is::<Exit>() => anyhow::bail!("{error:#}; {RETRY}"),
         ended => ended?,

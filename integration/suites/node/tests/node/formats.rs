@@ -1,6 +1,7 @@
 //! This version reads the files that each release has written: see `docs/reference/stability.md`.
 //!
-//! `integration/suites/formats/VERSION/files.tar.gz` has them. `scripts/formats --record` writes it.
+//! `integration/suites/formats/VERSION/files.tar.gz` has them. `scripts/formats --record` writes it. Folders that
+//! are named after a commit have the files of builds before 0.9.0.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +13,9 @@ use node_test::{Node, Ran, until};
 use prost::encoding::decode_key;
 use serde_json::{Map, Value, json};
 use swarm_crypto::backup::LockedBackup;
-use swarm_types::Sensitive;
+use swarm_proto::DecodeError;
+use swarm_proto::records::records;
+use swarm_types::{Object, Record, Sensitive};
 use testbed::Format;
 
 use crate::payloads::create;
@@ -214,7 +217,50 @@ fn story_state_folder_and_context_of_each_release_are_read() {
         assert!(
             swarm(&node, "run --name plain busybox:test true").stderr.contains("already in use")
         );
+        goes_on(&node);
         assert!(!node.log().contains(" ERROR "), "{}", node.log());
+    }
+}
+
+/// The stack takes a release and its rollback, and the state opens again in today's format.
+fn goes_on(node: &Node) {
+    let color = "service inspect shop_web --format {{.Spec.TaskTemplate.ContainerSpec.Env}}";
+    assert!(swarm(node, "stack services shop").ok().contains("shop_web"));
+    let _ = swarm(node, "service update --detach --env-add COLOR=red shop_web").ok();
+    let _ = swarm(node, "service rollback --detach shop_web").ok();
+    assert!(node.stop_daemon().success());
+    node.start_daemon();
+    until("the manager has the earlier spec", || {
+        let read = swarm(node, color);
+        if read.stdout.contains("COLOR=blue") { Ok(()) } else { Err(read.to_string()) }
+    });
+}
+
+#[test]
+fn story_backup_of_each_release_has_all_its_objects_and_a_numbered_one_needs_no_migration() {
+    for release in releases() {
+        let read = |member: &str| {
+            let mut tar = Command::new("tar");
+            tar.arg("-xzOf").arg(release.join("files.tar.gz")).arg(member).output().unwrap().stdout
+        };
+        let file = read("backup");
+        let backup = LockedBackup::read(&file[..]).unwrap();
+        let mut backup = backup.unlock(&Sensitive::new(read("passphrase"))).unwrap();
+        let chunks =
+            || Ok::<_, DecodeError>(backup.chunk().unwrap().map(|it| it.expose().to_vec()));
+
+        let records: Vec<Record> = records(chunks).collect::<Result<_, _>>().unwrap();
+
+        let name = release.file_name().unwrap().to_str().unwrap();
+        let has = |is_kind: fn(&Record) -> bool| records.iter().any(is_kind);
+        assert!(has(|it| matches!(it, Record::Alert(_))), "{name}");
+        for record in &records {
+            if let Record::Object(Object::Service(service)) = record {
+                assert_eq!(*service.current_revision().unwrap().spec, service.spec, "{name}");
+            }
+        }
+        let is_checked = has(|it| matches!(it, Record::Header(header) if header.hash.is_some()));
+        assert!(is_checked || !name.contains('.'), "{name} was changed by the migration");
     }
 }
 

@@ -86,6 +86,7 @@ impl Repository {
         let foreign = BackupSnapshot {
             id: "foreign".to_owned(),
             stack: "foreign".to_owned(),
+            volume: "foreign".to_owned(),
             ..BackupSnapshot::default()
         };
         let mut listing = RepositoryListing::default();
