@@ -182,6 +182,12 @@ impl Server {
         Self::of(image, command, &spec.env, writable_targets(spec))
     }
 
+    /// Whether it is Redis or one of its forks, which many stacks use only as a cache.
+    #[must_use]
+    pub fn is_cache(&self) -> bool {
+        self.image.database_ports() == [6379]
+    }
+
     /// Whether both would open the same data files, if they had the same folder.
     #[must_use]
     pub fn is_rival_of(&self, other: &Self) -> bool {

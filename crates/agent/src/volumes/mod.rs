@@ -5,6 +5,7 @@
 //! [`archive`] exports and imports them. Both read a [`local_snapshot`], and announce its long [`pauses`].
 
 mod archive;
+mod automatic;
 mod claims;
 mod failure;
 mod images;
@@ -14,6 +15,7 @@ mod mounters;
 mod pauses;
 mod task;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,12 +141,14 @@ impl NodeVolumes {
         let mut backoff = Backoff::default();
         let mut last_error = String::new();
         let mut advanced_at = Instant::now();
+        let mut adopted = BTreeSet::new();
         loop {
             if advanced_at.elapsed() >= REVISION_INTERVAL {
                 self.advance_running().await;
                 advanced_at = Instant::now();
             }
             self.note_initialized().await;
+            self.adopt_running(&mut adopted).await;
             changes.mark_unchanged();
             pauses.mark_unchanged();
             match self.report().await {

@@ -35,6 +35,7 @@ impl NodeVolumes {
         config: &mut ContainerConfig,
     ) -> Result<(), ExecError> {
         self.mount_image_volumes(task, config).await?;
+        self.adopt_predecessor(task).await.map_err(failed)?;
         let mut unrecorded = None;
         // A round takes all volumes of a task, and converting one later would stop the task.
         let needs_pool = copies(task).values().any(|it| it.needs_pool);

@@ -382,7 +382,7 @@ impl Findings {
     /// task, and those that another mount now hides.
     fn anonymous(&mut self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) {
         let service = &mounter.annotations.name;
-        let tracked = mounter.in_slot(view, slot);
+        let tracked = mounter.planned_in(view, slot);
         let is_tracked = |it: &&Mount| tracked.iter().any(|tracked| tracked.target == it.target);
         for mount in mounter.volume_mounts().filter(|it| is_anonymous(it) && !is_tracked(it)) {
             self.warnings.push(Notice::about(service, |service| {

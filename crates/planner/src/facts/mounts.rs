@@ -5,14 +5,18 @@
 //! its task.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
+use swarm_types::database::Server;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::labels::LabelFields;
 use swarm_types::object::folder::HostFolder;
 pub(crate) use swarm_types::object::folder::is_socket;
 use swarm_types::object::volume::{VolumeMount, has_compose_rules, is_volume_name};
 use swarm_types::spec::Annotations;
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
@@ -57,6 +61,8 @@ pub(crate) struct Mounter<'s> {
     pub(crate) annotations: &'s Annotations,
     pub(crate) task: &'s TaskSpec,
     pub(crate) is_global: bool,
+    /// `None` for a task's template, to which the service's current mode applies.
+    mode: Option<ServiceMode>,
 }
 
 impl<'s> Mounter<'s> {
@@ -66,6 +72,7 @@ impl<'s> Mounter<'s> {
             annotations: &spec.annotations,
             task: &spec.task,
             is_global: spec.mode.is_global(),
+            mode: Some(spec.mode),
         }
     }
 
@@ -77,7 +84,13 @@ impl<'s> Mounter<'s> {
     pub(crate) fn of_template(template: &'s Template) -> Option<Self> {
         let annotations = &template.service_annotations;
         let task = &template.spec;
-        Some(Self { id: template.service?, annotations, task, is_global: template.global })
+        Some(Self {
+            id: template.service?,
+            annotations,
+            task,
+            is_global: template.global,
+            mode: None,
+        })
     }
 
     /// True if the volumes have the rules of Docker Compose.
@@ -92,7 +105,9 @@ impl<'s> Mounter<'s> {
             let prefix = format!("{}.", self.annotations.name);
             view.volumes_with_prefix(&prefix).next().is_some()
         };
-        self.volume_mounts().next().is_some() || has_anonymous()
+        self.volume_mounts().next().is_some()
+            || has_anonymous()
+            || !self.foreseen_data(view).is_empty()
     }
 
     /// All mounts of volumes in the spec, tracked or not.
@@ -158,16 +173,67 @@ impl<'s> Mounter<'s> {
 
     /// [`Self::in_slot`], and the volumes that the node will request for the image's `VOLUME` paths.
     pub(crate) fn planned_in(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        let paths = if self.has_compose_rules() {
+            self.image_paths(view)
+        } else {
+            let image = known_image(view, self.id, self.task);
+            image.map(|image| self.unmounted_data(view, image)).unwrap_or_default()
+        };
+        self.with_automatic(view, slot, paths)
+    }
+
+    /// The volumes with which a new task is assigned. Under Compose's rules, its node requests the others.
+    pub(crate) fn assigned_in(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        self.with_automatic(view, slot, self.foreseen_data(view))
+    }
+
+    fn with_automatic(&self, view: &Snapshot, slot: u64, paths: Vec<&str>) -> Vec<TrackedMount> {
         let mut mounts = self.in_slot(view, slot);
-        // Without the rules of Compose, these volumes end with their task and aren't tracked.
-        if self.has_compose_rules() {
-            for path in self.image_paths(view) {
-                if mounts.iter().all(|it| it.target != path) {
-                    mounts.push(self.anonymous(path, slot));
-                }
+        for automatic in paths.into_iter().map(|path| self.anonymous(path, slot)) {
+            if mounts.iter().all(|it| it.name != automatic.name) {
+                mounts.push(automatic);
             }
         }
         mounts
+    }
+
+    /// [`Self::unmounted_data`] of the image as the managers have read it.
+    fn foreseen_data(&self, view: &Snapshot) -> Vec<&'s str> {
+        let image = self.task.container().and_then(ContainerSpec::image_metadata);
+        image.map(|image| self.unmounted_data(view, image)).unwrap_or_default()
+    }
+
+    /// The `VOLUME` paths that get automatic volumes although the service has Docker's rules: those below a
+    /// mount, where the user expects the data to be in that mount, and those of a database with one replica.
+    /// Several replicas may rebuild each other, and Redis without a mount is a cache.
+    pub(crate) fn unmounted_data<'a>(
+        &self,
+        view: &Snapshot,
+        image: &'a ImageMetadata,
+    ) -> Vec<&'a str>
+    where
+        's: 'a,
+    {
+        if image.volumes.is_empty() || self.has_compose_rules() {
+            return Vec::new();
+        }
+        let Some(container) = self.task.container() else { return Vec::new() };
+        let is_single = match self.mode.or_else(|| Some(view.service(&self.id)?.spec.mode)) {
+            Some(ServiceMode::Replicated { replicas }) => replicas <= 1,
+            Some(ServiceMode::Global) => false,
+            _ => return Vec::new(),
+        };
+        let server = Server::of_spec(image, container).filter(|it| is_single && !it.is_cache());
+        let anonymous = self.volume_mounts().filter(|it| is_anonymous(it) && !it.read_only);
+        let mut paths = image.unmounted(container);
+        paths.extend(anonymous.map(|it| it.target.as_str()).filter(|it| image.is_in_volume(it)));
+        paths.retain(|path| {
+            let mut named =
+                container.mounts.iter().filter(|it| !it.read_only && !it.source.is_empty());
+            named.any(|mount| Path::new(path).starts_with(&mount.target))
+                || server.as_ref().is_some_and(|it| it.keeps_data_at(path))
+        });
+        paths
     }
 
     /// The image's `VOLUME` paths at which the spec mounts nothing; none if the image is unknown.

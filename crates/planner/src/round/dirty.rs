@@ -430,7 +430,7 @@ impl Dirty {
     /// Marks what a change of a node affects: its tasks, the tasks that wait for a node, and volumes.
     fn node_changed(&mut self, old: &Node, new: &Node) {
         self.has_arrival |= arrival(old) != arrival(new);
-        if fitness(old) != fitness(new) {
+        if fitness(old) != fitness(new) || old.description.level != new.description.level {
             self.mark(Scope::Node(new.id));
         }
         // The node has reported its volumes after a restore, or its pool has failed or recovered.

@@ -247,6 +247,10 @@ fn plan_tasks(
     if stack_removal::finish(builder, id) {
         return;
     }
+    // Before an update replaces these tasks. Their change marks the service again.
+    if data::images::automatic::adopt(builder, &tasks) {
+        return;
+    }
     reap::service(builder, &mut tasks);
     builder.under_review.extend(tasks.iter().filter(|it| it.is_under_review()).map(|it| it.id));
     if let Some(service) = builder.view.service(&id).cloned() {

@@ -13,6 +13,7 @@
 //! - [`list`]: lists the containers with their states.
 //! - [`prepare_mounts`]: prepares volumes and files on the host.
 //! - [`fill`]: copies an image's files into an empty volume. [`subpath`] mounts a part of a volume.
+//! - [`own_volume`]: gives its anonymous volume a name.
 //! - [`activity`]: counts starts and freezes, for consistent copies of volumes.
 //! - [`replaced_binds`]: finds bind mounts whose sources were replaced on the host.
 //! - [`hidden_files`]: notices that a volume hides files that the image has changed, by their [`fingerprint`].
@@ -46,6 +47,7 @@ mod idle;
 mod list;
 mod mount_points;
 mod mount_targets;
+mod own_volume;
 mod prepare_mounts;
 mod remove;
 mod replaced_binds;

@@ -20,7 +20,7 @@ use crate::container::subpath;
 pub(super) struct WritableMount {
     /// Human-readable, such as `volume shop_pg` or `/srv/pg`.
     pub(super) name: String,
-    source: PathBuf,
+    pub(super) source: PathBuf,
     /// Empty means all of the source.
     subpath: String,
     /// The path in the container.

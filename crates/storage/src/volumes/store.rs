@@ -171,6 +171,23 @@ pub fn names(dir: &Path) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Renames an anonymous volume, which then outlives its container. Returns false if both volumes exist, or
+/// neither. The caller holds both locks.
+///
+/// # Errors
+///
+/// When the disk fails.
+pub fn name_anonymous(dir: &Path, old: &str, new: &str) -> std::io::Result<bool> {
+    let [old, new] = [old, new].map(|name| dir.join(name));
+    if old.try_exists()? && !new.try_exists()? {
+        File::create(old.join(LEFT))?;
+        links::sync(&old)?;
+        fs::rename(&old, &new)?;
+        links::sync(dir)?;
+    }
+    Ok(new.try_exists()? && !old.try_exists()?)
+}
+
 /// Removes a volume, if it exists. First unmounts the file system on it.
 pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), Error> {
     check_name(name)?;

@@ -113,6 +113,16 @@ fn down_with_volumes_lists_them_and_needs_a_confirmation() {
 
 #[test]
 fn doctor_names_the_data_that_stack_deploy_does_not_keep() {
+    scenario("volume_beside_the_mount", DATABASE_WITH_BACKUP, |shop| {
+        shop.push("db:2", Image::default().volume("/uploads"));
+        shop.given("swarm stack deploy --detach=false -c compose.yaml shop");
+
+        shop.show_status();
+    });
+}
+
+#[test]
+fn stack_deploy_keeps_a_volume_below_the_mount() {
     scenario("volume_below_the_mount", DATABASE_WITH_BACKUP, |shop| {
         shop.push("db:2", Image::default().volume("/data/pg"));
         shop.given("swarm stack deploy --detach=false -c compose.yaml shop");

@@ -2,17 +2,25 @@
 //!
 //! Under Compose's rules, each such path gets an automatic volume. No file can label it, so it has its
 //! service's protection: history, standby copies and backups cover its group anyway, and [`accepted_loss`]
-//! adds the automatic failover. Under Docker's rules the data is [`Ephemeral`], and can only be named.
+//! adds the automatic failover. Under Docker's rules only
+//! [some paths](Mounter::unmounted_data) get one. The rest is [`Ephemeral`], and can only be named.
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::{Service, Volume};
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::{Change, ObjectId, Reason, Service, Task, Volume};
 
 use crate::data::copies::pool::is_empty;
-use crate::facts::mounts::{Mounter, is_anonymous, users_of};
+use crate::data::placement::add_automatic;
+use crate::facts::mounts::{Mounter, concurrency, is_anonymous, users_of};
+use crate::plan::builder::PlanBuilder;
+
+/// The first level whose nodes turn the anonymous volume of a running task into an automatic one.
+const ADOPTION_LEVEL: u32 = 3;
 
 /// Why no backup or snapshot has [`Ephemeral`] data.
 pub(crate) const WHY_EPHEMERAL: &str = "it has no named volume, and is deleted with its task";
@@ -36,6 +44,50 @@ pub(crate) fn accepted_loss(view: &Snapshot, volume: &Volume) -> Option<Duration
     let users = users_of(view, volume.name(), volume.slot).into_iter();
     let mounts = users.flat_map(|user| Mounter::of_service(user).in_slot(view, volume.slot));
     mounts.filter_map(|mount| view.volume_by_name(&mount.name)?.policy().auto_failover).min()
+}
+
+/// Gives running tasks the automatic volumes that they lack, because no manager could read their image, or an
+/// earlier version started them. Their nodes keep the files in place. Returns true if it changes a task.
+pub(crate) fn adopt(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) -> bool {
+    let view = builder.view;
+    let mut has_changed = false;
+    for task in tasks.iter().filter(|it| it.wanted() && it.status.has_process()) {
+        let (Some(mounter), Some(image)) =
+            (Mounter::of_template(&task.template), task.image_metadata())
+        else {
+            continue;
+        };
+        let mut paths = mounter.unmounted_data(view, image);
+        // A volume that has data, as from a restore, replaces the task's files at its next start.
+        paths.retain(|path| {
+            let name = mounter.anonymous(path, task.slot).name;
+            task.volumes.iter().all(|it| it.mount.name != name)
+                && view.volume_by_name(&name).is_none_or(|it| {
+                    it.copy == CurrentCopy::Initial && it.blocking_operation().is_none()
+                })
+        });
+        let node = task.node.and_then(|id| view.node(&id));
+        let can_adopt = node.is_some_and(|it| it.description.level >= ADOPTION_LEVEL);
+        if paths.is_empty() || !can_adopt || is_scaling_down(view, tasks) {
+            continue;
+        }
+        let paths = Vec::from_iter(paths.into_iter().map(str::to_owned));
+        if let Ok(changes) = add_automatic(view, task, &mounter, &paths, builder.ids())
+            && matches!(changes.last(), Some(Change::AddTaskVolumes(..)))
+        {
+            let about = ObjectId::Task(task.id);
+            has_changed |=
+                builder.decide(Reason::VolumeMounted, about, Vec::new(), changes).is_some();
+        }
+    }
+    has_changed
+}
+
+/// Whether some of a service's `tasks` are about to go. They don't count as its only replica.
+fn is_scaling_down(view: &Snapshot, tasks: &[Arc<Task>]) -> bool {
+    let service = tasks.first().and_then(|task| view.service(&task.service()?));
+    let slots = BTreeSet::from_iter(tasks.iter().filter(|it| it.wanted()).map(|it| it.slot));
+    service.is_none_or(|it| concurrency(&it.spec).is_some_and(|count| slots.len() as u64 > count))
 }
 
 /// A path whose data is deleted with each task.
@@ -64,7 +116,14 @@ impl Ephemeral {
             let first_slot = if mounter.is_global { 0 } else { 1 };
             // A path that gets a tracked volume keeps its data.
             let tracked = mounter.planned_in(view, first_slot);
-            paths.retain(|path| !tracked.iter().any(|mount| mount.target == *path));
+            // Unless its task runs without that volume, as on a node that cannot adopt it.
+            let running = view
+                .tasks_of_service(&service.id)
+                .filter(|it| it.wanted() && it.status.has_process());
+            let lacking = BTreeSet::from_iter(running.flat_map(|task| task.ephemeral_paths()));
+            paths.retain(|path| {
+                lacking.contains(path) || tracked.iter().all(|it| it.target != *path)
+            });
             let name = &service.spec.annotations.name;
             all.extend(paths.into_iter().map(|it| Self { service: name.clone(), path: it.into() }));
         }

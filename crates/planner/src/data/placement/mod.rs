@@ -55,7 +55,7 @@ impl TaskVolumes {
     /// The volumes of a task in a slot.
     pub(crate) fn of(view: &Snapshot, template: &Template, slot: u64, new: &NewBindings) -> Self {
         let mounter = Mounter::of_template(template).filter(|it| it.may_have_volumes(view));
-        let mounts = mounter.map(|it| it.in_slot(view, slot)).unwrap_or_default();
+        let mounts = mounter.map(|it| it.assigned_in(view, slot)).unwrap_or_default();
         let rule = rule(view, template, slot, &mounts, new).unwrap_or_else(VolumeRule::Blocked);
         Self { mounts, rule: folders::narrow(view, template, slot, rule) }
     }
@@ -332,13 +332,24 @@ pub fn image_volumes(
         return Err(ImageVolumeRefusal::TooMany { limit: MAX_ANONYMOUS });
     }
     check_planned(view, task, &mounter, paths)?;
+    add_automatic(view, task, &mounter, paths, ids)
+}
+
+/// The changes that create the automatic volumes of these paths, and give them to an assigned task.
+pub(super) fn add_automatic(
+    view: &Snapshot,
+    task: &Task,
+    mounter: &Mounter<'_>,
+    paths: &[String],
+    ids: &mut IdSource,
+) -> Result<Vec<Change>, ImageVolumeRefusal> {
     let mut changes = Vec::new();
     let mut mounts = Vec::new();
     for mount in paths.iter().map(|path| mounter.anonymous(path, task.slot)) {
         let volume = match view.volume_by_name(&mount.name) {
             Some(tracked) => Volume::clone(tracked),
             None => {
-                let created = new_volume(view, ids.draw(), &mounter, task.slot, &mount);
+                let created = new_volume(view, ids.draw(), mounter, task.slot, &mount);
                 changes.push(Change::CreateVolume(Box::new(created.clone())));
                 created
             }

@@ -1,6 +1,7 @@
 //! Deployments of a stack `s`. The image of a task decides how the task behaves.
 
 mod admission;
+mod automatic;
 mod builds;
 mod convergence;
 mod crashes;

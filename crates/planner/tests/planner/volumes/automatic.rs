@@ -117,7 +117,8 @@ fn restored_automatic_volume_returns_to_its_service() {
 #[test]
 fn ephemeral_data_is_named_by_backup_export_and_doctor() {
     let mut rig = Rig::with_repository(1);
-    rig.service("db", 1, &["pg"], declare_path);
+    let image = ImageMetadata { volumes: vec!["/uploads".to_owned()], ..ImageMetadata::default() };
+    rig.service("db", 1, &["pg"], |spec| spec.set_image_metadata(Some(image)));
     rig.finish();
     rig.label("pg", BACKUP_SCHEDULE_LABEL, "0 3 29 2 *").expect("it is valid");
 
@@ -126,6 +127,6 @@ fn ephemeral_data_is_named_by_backup_export_and_doctor() {
     let backup = rig.start(Backup, "pg", None, |_| {}).expect("it starts").concat();
 
     for text in [export, doctor, backup] {
-        assert_has(&text, "the data in /pg/data of service db");
+        assert_has(&text, "the data in /uploads of service db");
     }
 }

@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod apps;
+mod automatic;
 mod backup_owner;
 mod backup_repository;
 mod backups;
