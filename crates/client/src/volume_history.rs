@@ -74,12 +74,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Also [`ClientError::Refused`] if the caller is not an admin.
+    /// Also [`ClientError::Refused`] if the caller is not an admin, or if the managers have a question and
+    /// `is_confirmed` is false.
     pub fn purge_volume_of<'a>(
         &'a self,
         node: Option<NodeId>,
         name: &'a str,
         missing: Missing,
+        is_confirmed: bool,
     ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let request = v1::RemoveNodeVolumeRequest {
@@ -87,7 +89,7 @@ impl Client {
                 name: name.to_owned(),
                 force: missing == Missing::Ignore,
                 purge: true,
-                is_confirmed: false,
+                is_confirmed,
             };
             let mut tasks = self.task_service();
             Ok(self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE).await?.warnings)

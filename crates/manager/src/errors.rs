@@ -85,7 +85,9 @@ pub(crate) fn rejected(rejection: &Rejection) -> Status {
             DeployError::Foreign { .. } | DeployError::NameTaken { .. } => Code::AlreadyExists,
             DeployError::NotUpdatable { .. } => Code::Unimplemented,
             DeployError::Conflict { .. } => Code::InvalidArgument,
-            DeployError::NoRollbackTarget { .. } => Code::FailedPrecondition,
+            DeployError::NoRollbackTarget { .. } | DeployError::VolumeRemoved { .. } => {
+                Code::FailedPrecondition
+            }
             DeployError::Denied(_) => Code::PermissionDenied,
             DeployError::Refused(refusal) => return refused(refusal),
         },

@@ -110,8 +110,10 @@ pub(crate) enum Consent {
     None,
     /// The last copy of some data. A volume with history still gets a last snapshot.
     LastCopy,
-    /// The last copy, and that snapshot.
-    Purge,
+    /// That snapshot, and with `is_confirmed` also what the managers ask about.
+    Purge {
+        is_confirmed: bool,
+    },
 }
 
 /// Deletes a volume, unless a container uses it or the cluster needs it. Stopped tasks give way.
@@ -150,7 +152,9 @@ async fn delete(
     if let Some(copy) = copy {
         let is_named = volume.as_ref().is_some_and(is_named);
         let released = release(local, &copy, request.prune, is_named, consent);
-        warnings = if consent == Consent::Purge || is_damaged_old_copy(local, &copy).await {
+        warnings = if matches!(consent, Consent::Purge { .. })
+            || is_damaged_old_copy(local, &copy).await
+        {
             released.await?.warnings
         } else {
             with_last_snapshot(local, name, released).await?
@@ -247,8 +251,9 @@ async fn release(
     is_named: bool,
     consent: Consent,
 ) -> Result<Released, Status> {
+    let is_confirmed = matches!(consent, Consent::LastCopy | Consent::Purge { is_confirmed: true });
     let answer = match local.member().await? {
-        Some(member) => member.volumes.release(copy, is_prune, consent != Consent::None).await,
+        Some(member) => member.volumes.release(copy, is_prune, is_confirmed).await,
         None if local.is_standalone() => {
             return release_standalone(copy, is_prune).map(|()| Released::default());
         }

@@ -5,6 +5,8 @@
 //! | the present spec of a service, a retained revision, a task that has not ended | refused | refused |
 //! | the previous spec, during an update | refused | refused |
 //! | the previous spec, after the update | allowed with a warning | refused |
+//!
+//! A user may also give up a volume that only earlier revisions need; the planner asks about that.
 
 use std::fmt;
 

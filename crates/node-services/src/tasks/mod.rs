@@ -532,7 +532,7 @@ impl tasks_server::Tasks for Tasks {
         let v1::RemoveNodeVolumeRequest { name, force, purge, is_confirmed, .. } = request;
         let request = v1::RemoveLocalVolumeRequest { name, force, prune: false };
         let consent = match (purge, is_confirmed) {
-            (true, _) => Consent::Purge,
+            (true, _) => Consent::Purge { is_confirmed },
             (false, true) => Consent::LastCopy,
             (false, false) => Consent::None,
         };

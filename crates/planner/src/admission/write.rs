@@ -9,11 +9,13 @@ use swarm_types::{Change, Expect, Expected, Network, NetworkId, ObjectId, Servic
 
 use super::refusal::{RequestConflict, UnsupportedRequest};
 use super::{AdmissionContext, Rejection, screen};
+use crate::data::copies::removal::removed_volumes;
 use crate::data::images::downgrade::Downgrade;
 use crate::data::images::{
     order_again, release_warning, return_warning, unrecorded_return_warning,
 };
 use crate::data::policy::declaration::Declarer;
+use crate::deployment::DeployError;
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{DeployPlan, is_revival, is_stack_stopped, stays_stopped};
 use crate::orchestrate::service_rollback::ServiceRollback;
@@ -109,6 +111,9 @@ impl Write {
         let mut write = Self { declares_volumes: false, ..Self::of_stored(stored) };
         if let Some(earlier) = stored.previous_spec() {
             let name = &stored.spec.annotations.name;
+            if let Some(volume) = removed_volumes(cx.view, earlier).pop() {
+                return Err(DeployError::VolumeRemoved { service: name.clone(), volume }.into());
+            }
             if earlier.image() != stored.spec.image() {
                 // Unlike Docker's API, `swarm service rollback` never undoes a rollback.
                 check_downgrade(cx, earlier, |downgrade| {

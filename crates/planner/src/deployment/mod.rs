@@ -103,6 +103,17 @@ pub struct DeployPlan {
 /// Why a stack cannot be deployed or rolled back.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DeployError {
+    /// A rollback would start a service on an empty volume.
+    #[error(
+        "service {service} cannot return to that spec, because its volume {volume} was removed: restore \
+         it first with `swarm volume restore {volume}`, or deploy the earlier files to start it empty"
+    )]
+    VolumeRemoved {
+        /// The service's name.
+        service: String,
+        /// The volume's name.
+        volume: String,
+    },
     /// An external object does not exist.
     #[error(
         "{kind} {name} is declared as external, but could not be found: create it with \

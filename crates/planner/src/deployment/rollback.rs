@@ -31,6 +31,7 @@ use super::renames::link_successors;
 use super::restarts::{has_died_waiting, keeps_replicas, restarts_with};
 use super::rollback_rules::keep_addresses;
 use super::{DeployError, DeploymentOrigin, declarations, old_secrets, previous, service_of};
+use crate::data::copies::removal::removed_volumes;
 use crate::data::images::downgrade::Downgrade;
 use crate::data::images::{order_again, return_warning, unrecorded_return_warning};
 use crate::facts::slots::ServiceSlots;
@@ -99,7 +100,7 @@ pub(super) fn draft_resolved<'v>(
         hold_back_databases(&mut release, &mut target);
     }
     let restores_data = !target.restored.is_empty();
-    let Resolved { revision, specs, is_repeat, .. } = target;
+    let Resolved { revision, specs, is_repeat, restored: restored_volumes, .. } = target;
     release.declared = declarations::of_revision(view, stack, revision);
     // The state in which secrets and configs have their earlier versions.
     let bound = view.after(&release.objects.changes)?;
@@ -119,6 +120,10 @@ pub(super) fn draft_resolved<'v>(
             continue;
         }
         let mut spec = restored(&bound, &earlier, present)?;
+        let mut removed = spec.iter().flat_map(|it| removed_volumes(view, it));
+        if let Some(volume) = removed.find(|it| !restored_volumes.contains(it)) {
+            return Err(DeployError::VolumeRemoved { service: name, volume });
+        }
         if let Some(spec) = &mut spec {
             release.objects.warnings.extend(keep_addresses(view, spec));
         }

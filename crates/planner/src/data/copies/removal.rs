@@ -2,15 +2,19 @@
 //!
 //! A copy's mark says which volume, generation and revision the copy holds.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_state::{Referrer, Removal, Snapshot};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::volume_names::original;
 use swarm_types::{Change, Node, ServiceId, Volume, VolumeId};
 
 use crate::data::data_refusal::DiscardRefusal;
 use crate::data::placement::locate::{adoption, is_readable, rejoined_holder};
+use crate::data::placement::members::slot_numbers;
+use crate::data::policy::creation::initial_scope;
 use crate::facts::mounts::Mounter;
 
 /// The terms on which a node may delete a copy.
@@ -59,7 +63,13 @@ pub fn release_volume(
         return Err(DiscardRefusal::AwaitsAdoption { volume: name.to_owned(), adoption });
     }
     // A user who names a copy may remove it even while services use the volume, unless it has the volume's data.
-    let mut warnings = if removal == Removal::Named && !has_data { Vec::new() } else { usage? };
+    let Usage { mut warnings, revisions } =
+        if removal == Removal::Named && !has_data { Usage::default() } else { usage? };
+    let host = node.reference(view.namesakes(node));
+    let copy_option = if is_current_copy { String::new() } else { format!("--node {host} ") };
+    let command = format!("swarm volume rm --yes {copy_option}{name}");
+    let needed_by_revisions =
+        revisions.map(|why| format!("{why}; to delete it anyway, run `{command}` on a manager"));
 
     // A prune spares a copy that was once a volume's, because it may have data that no other copy has.
     let is_stale = match volume {
@@ -79,16 +89,19 @@ pub fn release_volume(
     {
         warnings.extend(other_copies(view, volume, node, name));
         let change = Some(Change::RemoveVolume(volume.id));
-        return Ok(ReleasedCopy { change, warnings, unless_confirmed: None });
+        return Ok(ReleasedCopy { change, warnings, unless_confirmed: needed_by_revisions });
     }
     let unless_confirmed = why_last_copy(view, node, copy).map(|why| {
-        let host = node.reference(view.namesakes(node));
         format!(
             "volume {name} may be the last copy of its data: {why}; to delete it anyway, run `swarm \
              volume rm --yes --node {host} {name}` on a manager"
         )
     });
-    Ok(ReleasedCopy { change: None, warnings, unless_confirmed })
+    Ok(ReleasedCopy {
+        change: None,
+        warnings,
+        unless_confirmed: unless_confirmed.or(needed_by_revisions),
+    })
 }
 
 /// How to adopt the volume's copy on `node`; `None` unless that is the host which has joined again with its data.
@@ -167,12 +180,53 @@ fn other_copies(view: &Snapshot, volume: &Volume, home: &Node, removed: &str) ->
 ///
 /// # Errors
 ///
-/// Refuses if a service or a rollback needs the volume.
+/// Refuses if a service or a running release needs the volume.
 pub fn forget_volume(view: &Snapshot, volume: &Volume) -> Result<Vec<String>, DiscardRefusal> {
-    check_referrers(view, None, volume.name(), Some(volume), Removal::Named)
+    let usage = check_referrers(view, None, volume.name(), Some(volume), Removal::Named)?;
+    Ok(usage.warnings.into_iter().chain(usage.revisions).collect())
 }
 
-/// Refuses if something that mounts the volume forbids this kind of `removal`, and otherwise returns warnings.
+/// The `single` volumes that an `earlier` spec needs, and that a user has removed since. A return to that spec
+/// would start on no data.
+pub(crate) fn removed_volumes(view: &Snapshot, earlier: &ServiceSpec) -> Vec<String> {
+    let ServiceMode::Replicated { replicas } = earlier.mode else { return Vec::new() };
+    let present = view.service_by_name(&earlier.annotations.name);
+    let id = present.map_or(ServiceId::MIN, |it| it.id);
+    let mounter = Mounter::of_spec(id, earlier);
+    // Two slots show whether each has its own volumes. Without that, the first stands for all.
+    let is_per_slot = mounter.planned_in(view, 1) != mounter.planned_in(view, 2);
+    let count = if is_per_slot { replicas } else { replicas.min(1) };
+    let mut removed = Vec::new();
+    for slot in slot_numbers(view, id, earlier, count) {
+        // Under Docker's rules, a spec from before automatic volumes had none.
+        let mut mounts = if mounter.has_compose_rules() {
+            mounter.planned_in(view, slot)
+        } else {
+            mounter.of_spec_in(slot)
+        };
+        let current =
+            present.map(|it| Mounter::of_service(it).planned_in(view, slot)).unwrap_or_default();
+        mounts.retain(|mount| {
+            view.volume_by_name(&mount.name).is_none()
+                && view.nodes_reporting(&mount.name).next().is_none()
+                && current.iter().all(|it| it.name != mount.name)
+                && initial_scope(view, mount, [(mounter, earlier)].into_iter(), slot)
+                    == VolumeScope::Single
+        });
+        removed.extend(mounts.into_iter().map(|mount| mount.name));
+    }
+    removed
+}
+
+/// What the removal of a volume costs.
+#[derive(Default)]
+struct Usage {
+    warnings: Vec<String>,
+    /// A sentence on the earlier revisions that need the volume; `None` if none does.
+    revisions: Option<String>,
+}
+
+/// Refuses if something that mounts the volume forbids this kind of `removal`, and otherwise returns its cost.
 /// `node` has the copy of that `name`, and `volume` is its record, if there is one.
 fn check_referrers(
     view: &Snapshot,
@@ -180,15 +234,36 @@ fn check_referrers(
     name: &str,
     volume: Option<&Volume>,
     removal: Removal,
-) -> Result<Vec<String>, DiscardRefusal> {
-    let referrers =
-        view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal));
-    removal.check(&format!("volume {name}"), referrers).map_err(|user| match user {
-        Referrer::Service(_) => {
-            DiscardRefusal::UsedByService { volume: name.to_owned(), user: user.to_string() }
+) -> Result<Usage, DiscardRefusal> {
+    let mut stacks = BTreeMap::<&str, BTreeSet<u64>>::new();
+    let mut referrers = Vec::new();
+    for referrer in view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal))
+    {
+        match referrer {
+            // A release that has not settled may still roll back by itself.
+            Referrer::Revision(it, _)
+                if removal == Removal::Named && it.status.state.is_settled() =>
+            {
+                stacks.entry(it.stack()).or_default().insert(it.revision);
+            }
+            _ => referrers.push(referrer),
         }
-        _ => DiscardRefusal::InUse { volume: name.to_owned(), user: user.to_string() },
-    })
+    }
+    let warnings = removal.check(&format!("volume {name}"), referrers.into_iter()).map_err(
+        |user| match user {
+            Referrer::Service(_) => {
+                DiscardRefusal::UsedByService { volume: name.to_owned(), user: user.to_string() }
+            }
+            _ => DiscardRefusal::InUse { volume: name.to_owned(), user: user.to_string() },
+        },
+    )?;
+    let describe = |(stack, numbers): (&str, BTreeSet<u64>)| {
+        let noun = if numbers.len() == 1 { "revision" } else { "revisions" };
+        let numbers = Vec::from_iter(numbers.iter().map(u64::to_string)).join(", ");
+        format!("without volume {name}, stack {stack} cannot be rolled back to {noun} {numbers}")
+    };
+    let revisions = stacks.into_iter().map(describe).reduce(|all, next| format!("{all}; {next}"));
+    Ok(Usage { warnings, revisions })
 }
 
 /// True if the copy has the data of a `single` volume.
@@ -212,7 +287,7 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
     }
 }
 
-/// True if the referrer needs the volume. A current service also needs the volumes for the known `VOLUME` paths
+/// True if the referrer needs the volume. It also needs the volumes for the known `VOLUME` paths
 /// of its image. A prune is more careful, and spares any volume that an image may declare.
 fn is_mounted(
     view: &Snapshot,
@@ -240,11 +315,8 @@ fn is_mounted(
     let needs_volume = match removal {
         Removal::Named => {
             let is_declared = |path| mounter.anonymous(path, slot).name == tracked_name;
-            let is_of_image = || {
-                matches!(referrer, Referrer::Service(_))
-                    && mounter.image_paths(view).into_iter().any(is_declared)
-            };
-            !mounter.mounts_of(tracked_name, slot).is_empty() || is_of_image()
+            !mounter.mounts_of(tracked_name, slot).is_empty()
+                || mounter.image_paths(view).into_iter().any(is_declared)
         }
         Removal::Prune => mounter.has_volume(view, tracked_name, slot),
     };

@@ -140,7 +140,7 @@ pub(super) async fn purge_remains(
             continue;
         }
         for copy in copies {
-            match client.purge_volume_of(Some(node.id), copy, Missing::Ignore).await {
+            match client.purge_volume_of(Some(node.id), copy, Missing::Ignore, true).await {
                 Ok(_) => deleted += 1,
                 Err(error) if error.is_denied() => return Err(error.into()),
                 Err(error) => failures.push(format!("{copy} on {host}: {}", error.reason())),

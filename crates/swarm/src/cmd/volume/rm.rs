@@ -33,7 +33,7 @@ pub(crate) struct Rm {
     /// Remove the copy on this node; `self` is this one
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Don't ask before deleting a copy that may be the last one with its data
+    /// Don't ask before deleting a last copy, or a volume that earlier revisions need
     #[arg(long, short)]
     yes: bool,
     /// Also delete its history and its other copies on all nodes, even of a volume that is already removed; only for admins
@@ -181,9 +181,13 @@ async fn purge(
     client: &Client,
 ) -> anyhow::Result<Vec<String>> {
     let removal = cluster.volume(name).map(|it| removal(cluster, it, args.force)).transpose()?;
+    // The option itself gives up a last copy. Of a tracked volume, the managers ask only about revisions.
+    let is_confirmed = args.yes || removal.is_none();
     let removed = match removal.unwrap_or(Removal::Here) {
-        Removal::Here => client.purge_volume_of(None, name, Missing::Refuse).await,
-        Removal::On(node, copy) => client.purge_volume_of(Some(node), &copy, Missing::Refuse).await,
+        Removal::Here => client.purge_volume_of(None, name, Missing::Refuse, is_confirmed).await,
+        Removal::On(node, copy) => {
+            client.purge_volume_of(Some(node), &copy, Missing::Refuse, is_confirmed).await
+        }
         Removal::Forget(id) => client.forget_volume(id).await,
     };
     match removed {

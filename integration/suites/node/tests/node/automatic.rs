@@ -61,8 +61,10 @@ fn story_data_below_a_mount_survives_a_crash_and_its_old_volume_goes_after_a_que
     has_row(&node);
 
     deploy(&node, 1, "'next:/var/lib/db'");
-    let asked = node.swarm(&["volume", "rm", "shop_pg"]);
-    assert!(asked.refusal().contains("cannot be rolled back to revision 1"), "{asked}");
+    for line in [&["volume", "rm", "shop_pg"][..], &["volume", "rm", "--purge", "shop_pg"]] {
+        let asked = node.swarm(line);
+        assert!(asked.refusal().contains("cannot be rolled back to revision 1"), "{asked}");
+    }
     let _ = node.swarm(&["volume", "rm", "--yes", "shop_pg"]).ok();
     deploy(&node, 1, "'next:/var/lib/db', 'next:/more'");
 
