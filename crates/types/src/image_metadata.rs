@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::Task;
 use crate::database::is_database_port;
+use crate::fault::TaskWarning;
 use crate::route::exposed_tcp_ports;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::clean_target;
@@ -150,6 +151,14 @@ impl Task {
         let mut paths = image.map(|(image, spec)| image.unmounted(spec)).unwrap_or_default();
         paths.retain(|path| self.volumes.iter().all(|volume| volume.mount.target != *path));
         paths
+    }
+
+    /// The warnings of its node that still hold. A running task may have got volumes since.
+    pub fn warnings(&self) -> impl Iterator<Item = &TaskWarning> {
+        let is_kept = |path: &String| self.volumes.iter().any(|it| it.mount.target == *path);
+        self.status.warnings.iter().filter(move |warning| {
+            !matches!(warning, TaskWarning::EphemeralData { paths } if paths.iter().all(is_kept))
+        })
     }
 }
 

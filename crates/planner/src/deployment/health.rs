@@ -390,11 +390,11 @@ impl<'v> Health<'v> {
     /// The warnings of the first new task that has any, with its node.
     fn task_warning(&self) -> Option<String> {
         let mut new = self.slots.fresh_tasks().filter(|task| task.meta.created_at >= self.since);
-        let task = new.find(|task| !task.status.warnings.is_empty())?;
+        let task = new.find(|task| task.warnings().next().is_some())?;
         let host = &self.view.node(&task.node?)?.description.hostname;
         // Leave out the container's output: users with the viewer role get this text, and redaction doesn't
         // search strings.
-        let warnings = task.status.warnings.iter();
+        let warnings = task.warnings();
         let messages = warnings.map(|it| it.to_fault().without_output().with_advice());
         Some(format!("node {host}: {}", Vec::from_iter(messages).join("; ")))
     }

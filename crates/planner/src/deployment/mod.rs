@@ -105,8 +105,8 @@ pub struct DeployPlan {
 pub enum DeployError {
     /// A rollback would start a service on an empty volume.
     #[error(
-        "service {service} cannot return to that spec, because its volume {volume} was removed: restore \
-         it first with `swarm volume restore {volume}`, or deploy the earlier files to start it empty"
+        "service {service} cannot return to that spec, because its volume {volume} was removed: deploy the \
+         earlier files to start it empty; if the volume has a backup, run `swarm volume restore {volume}` first"
     )]
     VolumeRemoved {
         /// The service's name.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::fault::TaskFault;
+use swarm_types::fault::TaskWarning;
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
 use swarm_types::{Node, NodeId, Reason, Task, TaskState, Timestamp};
 
@@ -108,7 +109,9 @@ fn error(task: &Task) -> String {
     match task.desired_reason {
         Some(reason @ Reason::RunTimedOut) if task.status.fault.is_none() => reason.to_string(),
         _ if task.status.is_healthy() && task.status.restarts > 0 => task.status.message.clone(),
-        _ if task.status.fault.is_none() && task.wanted() => task.status.warning(),
+        _ if task.status.fault.is_none() && task.wanted() => {
+            Vec::from_iter(task.warnings().map(TaskWarning::with_advice)).join("; ")
+        }
         _ => task.status.error(),
     }
 }

@@ -449,12 +449,6 @@ impl TaskStatus {
         self.fault.as_ref().map(TaskFault::docker_message).unwrap_or_default()
     }
 
-    /// The messages of its warnings, for display; empty without any.
-    #[must_use]
-    pub fn warning(&self) -> String {
-        Vec::from_iter(self.warnings.iter().map(TaskWarning::with_advice)).join("; ")
-    }
-
     /// Order of the statuses of one task: a later report never goes back.
     #[must_use]
     pub const fn progress(&self) -> (TaskState, bool, u64, u64) {

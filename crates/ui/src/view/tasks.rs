@@ -134,7 +134,7 @@ pub(super) fn page(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
         @if let Some(reason) = reasons.get(&id) {
             p class={ "note " (tone.class()) } id="reason" { (message(&reason.message())) }
         }
-        @for warning in &task.status.warnings { p.note.warn { (message(&warning.with_advice())) } }
+        @for warning in task.warnings() { p.note.warn { (message(&warning.with_advice())) } }
         @if let Some(successor) = successor {
             p.note id="successor" {
                 "This task was replaced. "

@@ -90,6 +90,9 @@ fn story_anonymous_volume_of_a_running_database_is_adopted_in_place() {
 
     assert_eq!(node.running("shop_db", 1)[0].id, task.id);
     assert_eq!(fs::read_to_string(files.join("_data/rows")).unwrap(), "one\n");
+    let listed =
+        node.swarm(&["service", "ps", "--no-trunc", "--filter", "name=shop_db.1", "shop_db"]);
+    assert!(listed.ok().contains(&task.id) && !listed.ok().contains("is lost"), "{listed}");
     let in_use = node.swarm(&["volume", "rm", AUTOMATIC]);
     assert!(in_use.refusal().contains("in use"), "{in_use}");
     crash(&node);
