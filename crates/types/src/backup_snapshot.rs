@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::Timestamp;
 use crate::history::StackRevision;
 use crate::object::volume_image::ImageRecord;
+use crate::timeline::{Position, Stamp};
 
 /// One saved state of a volume or of the cluster, as restic lists it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,6 +70,32 @@ impl Default for BackupSnapshot {
 }
 
 impl BackupSnapshot {
+    /// Sorts the snapshots oldest first. Within one volume of one cluster, the generations overrule the clocks.
+    pub fn sort(snapshots: &mut [Self]) {
+        snapshots.sort_by_key(|it| it.time);
+        let is_same_volume = |a: &Self, b: &Self| a.cluster == b.cluster && a.volume == b.volume;
+        for run in snapshots.chunk_by_mut(is_same_volume) {
+            run.sort_by_key(|it| it.generation);
+        }
+    }
+
+    /// As [`Self::taken`]. A dump shows no single moment, so the start of its backup counts.
+    #[must_use]
+    pub fn span(&self) -> RangeInclusive<Timestamp> {
+        let started = Timestamp(0).after(self.time.duration_since(UNIX_EPOCH).unwrap_or_default());
+        self.taken.clone().unwrap_or(started..=started)
+    }
+
+    /// When it was saved, for the cluster that owns the repository under that id. A restored cluster has
+    /// another id, and counts some generations again.
+    #[must_use]
+    pub fn stamp(&self, cluster: &str) -> Stamp {
+        let time = *self.span().start();
+        let volume = self.volume.parse().ok().filter(|_| self.cluster == cluster);
+        let position = volume.map(|volume| Position { volume, generation: self.generation, time });
+        Stamp { time, position }
+    }
+
     /// The newest of `snapshots` that has the image with this name.
     #[must_use]
     pub fn of_image<'s>(snapshots: &'s [Self], name: &str) -> Option<&'s Self> {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::timeline::Position;
 use crate::{DeploymentId, NodeId, OperationId, Timestamp, Volume, VolumeId};
 
 /// What a restore has set aside exists nowhere else, so it stays this long even with a shorter history.
@@ -32,6 +33,17 @@ pub struct HistorySnapshot {
     pub revision: Option<StackRevision>,
 }
 
+impl HistorySnapshot {
+    /// Where it is in the life of its volume.
+    #[must_use]
+    pub const fn position(&self) -> Position {
+        if self.reason.is_last() {
+            return Position::end_of(self.volume, self.generation);
+        }
+        Position { volume: self.volume, generation: self.generation, time: self.taken_at }
+    }
+}
+
 /// Why a snapshot was taken. All but the periodic ones are restore points, which are never thinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotReason {
@@ -43,6 +55,14 @@ pub enum SnapshotReason {
     Replaced,
     /// A user removed the volume.
     Removed,
+}
+
+impl SnapshotReason {
+    /// Whether the snapshot has all that was ever written to its copy.
+    #[must_use]
+    pub const fn is_last(self) -> bool {
+        matches!(self, Self::Replaced | Self::Removed)
+    }
 }
 
 /// A deployment of a stack.

@@ -267,6 +267,7 @@ fn a_restore_creates_and_reads_only_the_deployers_volumes() {
             } else {
                 objects::history_source(source)
             },
+            position: None,
             owner: owner.to_owned(),
             old_copy: None,
             needs_pool: false,

@@ -6,6 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use swarm_types::Timestamp;
 use swarm_types::text::parse_duration;
+use swarm_types::timeline::Target;
 
 /// A point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +28,12 @@ impl Moment {
                 Timestamp(now.0.saturating_sub(ago))
             }
         }
+    }
+
+    /// The target of a restore that goes back to this point.
+    #[must_use]
+    pub fn target(self, now: Timestamp) -> Target {
+        if self == Self::Ago(Duration::ZERO) { Target::Newest } else { Target::At(self.at(now)) }
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use swarm_raft::Lane;
 use swarm_state::Snapshot;
@@ -14,8 +14,9 @@ use swarm_types::backup_snapshot::BackupSnapshot;
 use swarm_types::fault::{ClusterBackupFault, CopyFault};
 use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
 use swarm_types::object::volume_operation::{BackupRecord, OperationKind, OperationOutcome};
+use swarm_types::timeline::POSITION_LEVEL;
 use swarm_types::{
-    Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId, Timestamp, Volume, VolumeId,
+    Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId, Volume, VolumeId,
 };
 use tokio::time::{sleep, timeout};
 
@@ -136,11 +137,12 @@ async fn recover_last_backup(core: &Core, root: &Root, volume: &Volume) -> Resul
     let origin = (volume.id.as_str(), volume.activity.lineage);
     let last = all.into_iter().rfind(|it| (it.volume.as_str(), it.lineage) == origin);
     let Some(last) = last else { return Ok(()) };
-    let taken_at = Timestamp(0).after(last.time.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let stamp = last.stamp(state.cluster().map_or("", |it| &it.repository_owner));
     let mut activity = volume.activity.clone();
     activity.last_backup = Some(BackupRecord {
         snapshot: last.id,
-        taken_at,
+        taken_at: stamp.time,
+        position: stamp.position.filter(|_| state.level() >= POSITION_LEVEL),
         is_partial: last.path.is_some(),
         revision: last.revision,
     });

@@ -18,7 +18,7 @@ use v1::import_volume_response::Outcome;
 
 use super::remote::{ANSWER, Remote};
 use super::{Sender, disruption};
-use crate::{LocalNode, nanos};
+use crate::LocalNode;
 
 /// Maximum number of bytes in one message.
 const PIECE: usize = 64 << 10;
@@ -154,9 +154,10 @@ pub(super) async fn list_snapshots(
     }
     let snapshots = snapshots.into_iter().map(|it| v1::VolumeSnapshot {
         origin: it.origin(),
+        time_ns: it.span().start().0,
+        completed_at_ns: it.span().end().0,
+        position: it.stamp(&writer).position.as_ref().map(Into::into),
         id: it.id,
-        time_ns: it.taken.as_ref().map_or(nanos(it.time), |taken| taken.start().0),
-        completed_at_ns: it.taken.as_ref().map_or(nanos(it.time), |taken| taken.end().0),
         revision: it.revision.as_ref().map(Into::into),
         backup: it.backup,
         path: it.path.unwrap_or_default(),

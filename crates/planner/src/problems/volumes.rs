@@ -115,9 +115,9 @@ pub(super) fn standby_cause(view: &Snapshot, volume: &Volume) -> Option<String> 
     let standby_node = activity.standby.iter().map(|standby| standby.node);
     let failed_targets = activity.failed_targets.iter().copied();
     // After a failover, the old node may be the only place for a standby copy.
-    let old_nodes =
-        activity.old_copies.iter().filter_map(|old| Some(old.lost_writes.as_ref()?.node));
-    let mut candidates = standby_node.chain(failed_targets).chain(old_nodes);
+    let old_node =
+        activity.old_copies.iter().rev().find_map(|old| Some(old.lost_writes.as_ref()?.node));
+    let mut candidates = standby_node.chain(failed_targets).chain(old_node);
     candidates.find_map(|node| nodes::cause(view, node).or_else(|| pools::cause(view, node)))
 }
 

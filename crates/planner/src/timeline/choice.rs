@@ -262,6 +262,10 @@ impl Timeline {
     fn goal(&self, target: &Target) -> Result<Goal<'_>, ChoiceError> {
         let named = match target {
             Target::At(time) => return Ok(Goal { time: *time, named: None }),
+            Target::Newest => {
+                let latest = self.states.iter().map(|it| it.until).fold(self.now, Timestamp::max);
+                return Ok(Goal { time: latest.after(Duration::from_nanos(1)), named: None });
+            }
             Target::Id(id) => self.find(id)?,
             Target::BeforeRelease(revision) => self.restore_point(*revision)?,
         };
@@ -275,15 +279,18 @@ impl Timeline {
         // A node that is cut off keeps taking snapshots of a copy that a reset or an adoption has replaced. So only
         // the newest generation of each volume counts.
         let mut newest_generations = BTreeMap::new();
-        for state in self.states.iter().filter(|state| self.was_live(state, goal.time)) {
+        for state in
+            self.states.iter().filter(|it| it.kind != Backup && self.was_live(it, goal.time))
+        {
             if let Some((id, number)) = state.generation {
                 let newest = newest_generations.entry(id).or_insert(number);
                 *newest = number.max(*newest);
             }
         }
-        // A state without a generation, such as a backup, always passes.
+        // A backup always passes, because the newer history may be on a node that the user has not chosen.
         let is_newest_generation = |state: &SavedState| {
-            state.generation.is_none_or(|(id, number)| newest_generations.get(&id) == Some(&number))
+            let generation = state.generation.filter(|_| state.kind != Backup);
+            generation.is_none_or(|(id, number)| newest_generations.get(&id) == Some(&number))
         };
 
         let mut candidates = Candidates::new();
@@ -395,10 +402,11 @@ fn pick<'t>(
     candidates: &Candidates<'t>,
 ) -> Option<&'t SavedState> {
     let own = candidates.get(name)?.iter().copied();
-    own.max_by_key(|state| {
-        let is_on_own_node = state.node == volume.node;
-        // The node's id only breaks ties.
-        (is_shared_with_mates(state, volume, candidates), state.until, is_on_own_node, state.node)
+    let is_shared = |state: &SavedState| is_shared_with_mates(state, volume, candidates);
+    // The node's id only breaks ties.
+    let rest = |state: &SavedState| (state.until, state.node == volume.node, state.node);
+    own.max_by(|a, b| {
+        is_shared(a).cmp(&is_shared(b)).then(a.stamp().order(b.stamp())).then(rest(a).cmp(&rest(b)))
     })
 }
 

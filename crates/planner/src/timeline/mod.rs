@@ -8,6 +8,7 @@ mod choice;
 mod error;
 mod listed;
 mod release;
+mod repeat;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -22,13 +23,13 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::timeline::{
     Choice, Gap, Lineage, SavedState, StateKind, Subject, Target, UnchangedReason,
 };
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::{ClockReading, NodeId, Timestamp};
 
 use crate::data::placement::group::VolumeGroup;
 use crate::facts::stack::services_of;
 use crate::{VolumeStatus, deployment_view, volume_statuses};
 pub use error::ChoiceError;
-use release::Repeat;
+use repeat::{Repeat, find_repeats};
 
 /// What a user wants to go back to, and the states that exist.
 #[derive(Clone, Debug)]
@@ -79,6 +80,8 @@ pub fn choose_states(
 #[derive(Clone, Debug)]
 struct Timeline {
     subject: Subject,
+    /// The leader's time at the last change of the state. No rewind is later.
+    now: Timestamp,
     /// By name, including removed volumes that still have history.
     volumes: BTreeMap<String, TimelineVolume>,
     states: Vec<SavedState>,
@@ -123,6 +126,7 @@ impl Timeline {
         }
         Self {
             subject,
+            now: Timestamp::default(),
             volumes,
             states: Vec::new(),
             gaps: Vec::new(),
@@ -134,6 +138,7 @@ impl Timeline {
     /// Combines the request's states with what the managers know about the subject's volumes and releases.
     fn of(view: &Snapshot, request: &ChoiceRequest, may_read: &dyn Fn(&str) -> bool) -> Self {
         let mut timeline = Self::new(request.subject.clone());
+        timeline.now = clock(view).wall();
         // Only a stack that the caller may see has services here.
         let mut services = BTreeMap::new();
         if let Subject::Stack(stack) = &request.subject
@@ -141,9 +146,10 @@ impl Timeline {
         {
             services = services_of(view, stack);
             if matches!(request.target, Target::BeforeRelease(_)) {
-                let deployments = view.deployments_of(stack);
-                timeline.deployments = deployments.map(|it| deployment_view(view, it)).collect();
-                timeline.find_repeats(&Vec::from_iter(services.values().copied()));
+                let deployments = Vec::from_iter(view.deployments_of(stack).map(AsRef::as_ref));
+                timeline.deployments =
+                    deployments.iter().map(|it| deployment_view(view, it)).collect();
+                timeline.repeats = find_repeats(&deployments, &services);
             }
         }
         for status in volume_statuses(view).iter().filter(|it| may_read(&it.volume.stack)) {
@@ -169,7 +175,7 @@ impl Timeline {
     /// Adds the states, and an entry for each removed volume among them.
     fn add(&mut self, states: impl Iterator<Item = SavedState>) {
         for state in states {
-            self.volumes.entry(state.volume.clone()).or_default();
+            self.volumes.entry(state.volume.clone()).or_default().lineage.agree_with(&state);
             self.states.push(state);
         }
     }
@@ -185,6 +191,10 @@ impl Timeline {
     fn node_gap(&self, node: Option<NodeId>) -> Option<&Gap> {
         self.gaps.iter().find(|gap| matches!(gap, Gap::Node { id, .. } if Some(*id) == node))
     }
+}
+
+fn clock(view: &Snapshot) -> ClockReading {
+    ClockReading { now: view.at(), ahead: view.clock_ahead() }
 }
 
 /// What a choice needs to know about a volume that exists.
@@ -207,6 +217,6 @@ fn describe(view: &Snapshot, status: &VolumeStatus) -> TimelineVolume {
         last_backup: full_backup.map(|backup| backup.taken_at),
         lacks_last_point: matches!(warning, Some(OperationWarning::NoRestorePoint { .. })),
         exclusion: (volume.scope == VolumeScope::PerNode).then_some(UnchangedReason::PerNode),
-        lineage: Lineage::of(volume),
+        lineage: Lineage::as_of(volume, clock(view)),
     }
 }

@@ -3,74 +3,19 @@
 //! The target of a plain rollback would be wrong here. It skips releases that only ran a migration, and
 //! after a failed release it may be a revision whose last restore point is days old.
 
-use swarm_types::Service;
+use swarm_types::Timestamp;
 use swarm_types::history::SnapshotReason;
-use swarm_types::object::deployment::{DeployAction, DeploymentState, DeploymentView, ServiceView};
-use swarm_types::object::revision::RevisionKind;
-use swarm_types::spec::mount::MountKind;
+use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::text::{human_duration, short_id};
 
-use super::{ChoiceError, SavedState, StateKind, Timeline};
+use super::{ChoiceError, Repeat, SavedState, StateKind, Timeline};
 
-/// A deployment that changed no spec.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Repeat {
-    /// It ran the same code again.
-    Certain,
-    /// It ran files from a host folder again, which may have a new migration.
-    FromHostFolder,
-}
-
-fn has_host_files(service: &Service) -> bool {
-    let mut mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    mounts.any(|it| it.kind == MountKind::Bind)
-}
-
-/// Whether the deployment left the service's spec alone, or only made its tasks run again.
-fn is_unchanged(entry: &ServiceView, deployment: &DeploymentView, services: &[&Service]) -> bool {
-    match entry.action {
-        DeployAction::Keep | DeployAction::Await => true,
-        DeployAction::Create | DeployAction::Remove => false,
-        // The update counts as unchanged if the revision that this deployment wrote is only a restart.
-        DeployAction::Update => services
-            .iter()
-            .filter(|it| it.spec.annotations.name == entry.name)
-            .flat_map(|it| &it.revisions)
-            .any(|it| it.index == deployment.index && it.kind == RevisionKind::Restart),
-    }
-}
-
-/// How the deployment has repeated the one before it; `None` if it has changed a spec.
-fn repeat_of(deployment: &DeploymentView, services: &[&Service]) -> Option<Repeat> {
-    if !deployment.services.iter().all(|entry| is_unchanged(entry, deployment, services)) {
-        return None;
-    }
-    // No spec has changed, so each update only made its tasks run again.
-    for rerun in deployment.services.iter().filter(|entry| entry.action == DeployAction::Update) {
-        let mut named =
-            services.iter().filter(|service| service.spec.annotations.name == rerun.name);
-        if named.any(|service| has_host_files(service)) {
-            return Some(Repeat::FromHostFolder);
-        }
-    }
-    Some(Repeat::Certain)
+/// Orders restore points. Their volumes may have moved to a node with another clock, so the revision comes first.
+fn rank(point: &SavedState) -> (Option<u64>, Timestamp) {
+    (point.revision.map(|it| it.number), point.until)
 }
 
 impl Timeline {
-    /// Fills in [`Self::repeats`]. `swarm up` runs migrations again, so it records a revision even for
-    /// unchanged files.
-    pub(super) fn find_repeats(&mut self, services: &[&Service]) {
-        for deployment in self.deployments.iter().filter(|it| !it.is_rollback) {
-            // A deployment right after a rollback is never a repeat: the same files bring the undone migration back.
-            let follows_deploy = self.deployments.iter().any(|previous| {
-                previous.revision + 1 == deployment.revision && !previous.is_rollback
-            });
-            if follows_deploy && let Some(repeat) = repeat_of(deployment, services) {
-                self.repeats.insert(deployment.revision, repeat);
-            }
-        }
-    }
-
     /// One state of the restore point to return to: the last one with that revision's data, or without a revision
     /// the one before the last release. Fails if there is none, or if the same rollback seems to have run already.
     pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, ChoiceError> {
@@ -104,8 +49,13 @@ impl Timeline {
 
     /// Whether a restore has replaced the data of a volume since that point.
     fn was_restored_after(&self, point: &SavedState) -> bool {
-        let mut later = self.states.iter().filter(|state| state.from > point.until);
-        later.any(|state| state.kind == StateKind::History(SnapshotReason::Replaced))
+        let parts = Vec::from_iter(self.points().filter(|it| it.id == point.id));
+        let is_replaced =
+            |it: &&SavedState| it.kind == StateKind::History(SnapshotReason::Replaced);
+        self.states.iter().filter(is_replaced).any(|replaced| {
+            let own = parts.iter().find(|it| it.volume == replaced.volume).unwrap_or(&point);
+            own.stamp().order(replaced.stamp()).is_lt()
+        })
     }
 
     /// The states that were saved before releases.
@@ -141,7 +91,7 @@ impl Timeline {
                 return Err(ChoiceError::UnclearRelease { stack, revision: last.revision });
             }
         }
-        Ok(self.points().filter(|it| self.precedes_last_release(it)).max_by_key(|it| it.until))
+        Ok(self.points().filter(|it| self.precedes_last_release(it)).max_by_key(|it| rank(it)))
     }
 
     /// The newest deployment that is neither a rollback nor a repeat.
@@ -185,7 +135,7 @@ impl Timeline {
             is_after_next_was_written
                 && self.deployment_of(point).is_some_and(|saved| saved.revision < revision)
         });
-        shared.max_by_key(|it| it.until)
+        shared.max_by_key(|it| rank(it))
     }
 
     /// Whether the point has the data from just before the last release. Rollbacks and repeats are no releases:

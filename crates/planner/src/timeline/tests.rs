@@ -1,15 +1,10 @@
 use swarm_types::history::SnapshotReason::{self, Periodic, Release, Removed, Replaced};
 use swarm_types::history::StackRevision;
 use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
-use swarm_types::object::deployment::{DeployAction, RolloutState, ServiceView};
-use swarm_types::object::revision::{Revision, RevisionKind};
+use swarm_types::object::revision::RevisionKind;
 use swarm_types::provenance::Provenance;
-use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::mount::{Mount, MountKind};
-use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::task::TaskRuntime;
-use swarm_types::timeline::{IdError, Rewind, VolumeSnapshot};
-use swarm_types::{IdSource, Service, VolumeId};
+use swarm_types::timeline::{IdError, Position, Rewind, Stamp, VolumeSnapshot};
+use swarm_types::{IdSource, VolumeId};
 
 use super::*;
 
@@ -365,36 +360,12 @@ fn rollback_takes_the_point_before_the_last_release() {
     }
 }
 
-/// Each revision updates only a migration, with a change of that kind.
-fn migrated(kinds: &[RevisionKind], mounts: Vec<Mount>) -> Timeline {
+/// Each revision updates only a migration, with a change of that kind. A restart is such a `repeat`.
+fn migrated(kinds: &[RevisionKind], repeat: Repeat) -> Timeline {
     let is_deploy = |kind: &RevisionKind| (*kind != RevisionKind::Rollback).then_some(Completed);
     let mut timeline = released(&Vec::from_iter(kinds.iter().map(is_deploy)));
-    let mut migrate = Service::new(IdSource::seeded(1).draw(), ServiceSpec::default());
-    migrate.spec.annotations.name = "migrate".to_owned();
-    let container = ContainerSpec { mounts, ..ContainerSpec::default() };
-    migrate.spec.task.runtime = TaskRuntime::Container(Box::new(container));
-    for (deployment, &kind) in timeline.deployments.iter_mut().zip(kinds) {
-        deployment.index = deployment.revision * 100;
-        deployment.services.push(ServiceView {
-            name: "migrate".to_owned(),
-            action: DeployAction::Update,
-            state: RolloutState::Healthy,
-            is_irreversible: true,
-            is_job: true,
-            is_periodic: false,
-            old_image: "app".to_owned(),
-            new_image: "app".to_owned(),
-            old_commit: None,
-            new_commit: None,
-            serving: 0,
-            ready: 1,
-            desired: 1,
-            waits_for: None,
-            warning: String::new(),
-        });
-        migrate.revisions.push(Revision { kind, index: deployment.index, ..Revision::default() });
-    }
-    timeline.find_repeats(&[&migrate]);
+    let restarts = (1..).zip(kinds).filter(|(_, kind)| **kind == RevisionKind::Restart);
+    timeline.repeats = restarts.map(|(revision, _)| (revision, repeat)).collect();
     timeline
 }
 
@@ -408,10 +379,9 @@ fn rollback_skips_deploys_that_changed_nothing() {
         ([new, new, same, same], "db@10", Some("--revision 3")),
         ([new, new, same, back], "db@10", Some("--revision 2")),
         ([new, new, same, new], "db@30", None),
-        ([new, new, back, same], "db@30", None),
-        ([new, new, new, RevisionKind::Rotation], "db@30", None),
+        ([new, new, back, new], "db@30", None),
     ] {
-        let timeline = migrated(&kinds, Vec::new());
+        let timeline = migrated(&kinds, Repeat::Certain);
         let last = Target::BeforeRelease(None);
 
         let warnings = timeline.choose(&last, None).unwrap().warnings.concat();
@@ -425,9 +395,8 @@ fn rollback_skips_deploys_that_changed_nothing() {
 #[test]
 fn rollback_asks_for_a_revision_after_a_rerun_from_a_host_folder() {
     let kinds = [RevisionKind::Release, RevisionKind::Release, RevisionKind::Restart];
-    let folder = Mount { kind: MountKind::Bind, ..Mount::default() };
 
-    let mut timeline = migrated(&kinds, vec![folder]);
+    let mut timeline = migrated(&kinds, Repeat::FromHostFolder);
     let last = Target::BeforeRelease(None);
 
     let refusal = timeline.choose(&last, None).unwrap_err().to_string();
@@ -436,6 +405,15 @@ fn rollback_asks_for_a_revision_after_a_rerun_from_a_host_folder() {
     assert_eq!(chosen(&timeline, &Target::BeforeRelease(Some(2))), "db@20");
     timeline.deployments[2].state = RolledBack;
     assert_eq!(chosen(&timeline, &last), "db@20");
+}
+
+#[test]
+fn rollback_takes_the_point_of_the_last_release_although_an_earlier_node_had_a_fast_clock() {
+    let mut timeline = released(&[Some(Completed); 3]);
+    timeline.states[0].from = Timestamp(900);
+    timeline.states[0].until = Timestamp(901);
+
+    assert_eq!(chosen(&timeline, &Target::BeforeRelease(None)), "db@20");
 }
 
 #[test]
@@ -535,8 +513,11 @@ fn of_generation(generation: u64, state: SavedState) -> SavedState {
 fn rewound(states: &[SavedState], rewinds: &[(i64, i64)]) -> Timeline {
     let mut timeline = shop(states);
     for (generation, &(at, to)) in (1..).zip(rewinds) {
-        let rewind =
-            Rewind { ended: (VolumeId::MIN, generation), at: Timestamp(at), to: Timestamp(to) };
+        let rewind = Rewind {
+            ended: (VolumeId::MIN, generation),
+            at: Timestamp(at),
+            parent: Stamp::at(Timestamp(to)),
+        };
         volume(&mut timeline, "db").lineage.0.push(rewind);
     }
     timeline
@@ -593,8 +574,72 @@ fn failover_abandons_the_lost_writes_before_the_first_new_snapshot() {
 
     assert_eq!(chosen(&timeline, &at(25)), "db@20");
     assert_eq!(chosen(&timeline, &at(40)), "db@10");
-    assert!(timeline.volumes["db"].lineage.has_abandoned(Timestamp(20)));
-    assert!(!timeline.volumes["db"].lineage.has_abandoned(Timestamp(35)));
+    assert!(timeline.volumes["db"].lineage.has_abandoned(Stamp::at(Timestamp(20))));
+    assert!(!timeline.volumes["db"].lineage.has_abandoned(Stamp::at(Timestamp(35))));
+}
+
+/// Each pair ends a generation of `db` at that time of the leader's clock, and continues from that state.
+fn descended(states: &[SavedState], rewinds: &[(i64, &SavedState)]) -> Timeline {
+    let mut timeline = shop(&[]);
+    for (generation, &(at, parent)) in (1..).zip(rewinds) {
+        let ended = (VolumeId::MIN, generation);
+        let rewind = Rewind { ended, at: Timestamp(at), parent: parent.stamp() };
+        volume(&mut timeline, "db").lineage.0.push(rewind);
+    }
+    timeline.add(states.iter().cloned());
+    timeline
+}
+
+#[test]
+fn wrong_clock_of_the_leader_brings_no_abandoned_state_back() {
+    let [good, mistake] = [10, 20].map(|time| of_generation(1, backup("db", time)));
+    let later = of_generation(2, backup("db", 40));
+
+    for at_leader in [5, 15, 30] {
+        let timeline = descended(&[good.clone(), mistake.clone()], &[(at_leader, &good)]);
+        assert_eq!(chosen(&timeline, &at(35)), "db@10", "{at_leader}");
+    }
+    let mut ahead = descended(&[good.clone(), mistake.clone()], &[(1000, &good)]);
+    ahead.now = Timestamp(1000);
+    assert_eq!(chosen(&ahead, &Target::Newest), "db@10");
+    for at_leader in [5, 30, 1000] {
+        let states = [good.clone(), mistake.clone(), later.clone()];
+        assert_eq!(chosen(&descended(&states, &[(at_leader, &good)]), &at(50)), "db@40");
+    }
+}
+
+#[test]
+fn later_generation_wins_although_its_node_has_a_slow_clock() {
+    let old = periodic("db", 20);
+    let new = of_generation(2, backup("db", 5));
+
+    assert_eq!(chosen(&shop(&[old.clone(), new.clone()]), &at(50)), "db@5");
+    assert_eq!(chosen(&descended(&[old.clone(), new], &[(30, &old)]), &at(50)), "db@5");
+}
+
+#[test]
+fn undo_revives_all_states_of_a_copy_that_was_set_aside_under_a_slow_clock() {
+    let [good, mistake] = [10, 20].map(|time| periodic("db", time));
+    let replaced = snapshot("db", 5, Replaced);
+    let between = of_generation(2, periodic("db", 40));
+    let states = [good.clone(), mistake.clone(), replaced.clone(), between.clone()];
+
+    let timeline = descended(&states, &[(5, &good), (50, &replaced)]);
+
+    let lineage = &timeline.volumes["db"].lineage;
+    assert!(!lineage.has_abandoned(mistake.stamp()) && lineage.has_abandoned(between.stamp()));
+    assert_eq!(replaced.stamp().position, Some(Position::end_of(VolumeId::MIN, 1)));
+    assert_eq!(chosen(&timeline, &at(60)), "db@5");
+}
+
+#[test]
+fn parent_of_which_only_the_time_is_recorded_keeps_its_own_state() {
+    let second = of_generation(2, backup("db", 40));
+
+    // The leader's clock was ahead at both restores.
+    let timeline = rewound(&[], &[(1000, 10), (1010, 40)]);
+
+    assert!(!timeline.volumes["db"].lineage.has_abandoned(second.stamp()));
 }
 
 #[test]

@@ -113,6 +113,7 @@ fn unrecorded_volume_returns_if_cataloged_or_saved_after_the_state() {
         let listing = RepositoryListing {
             snapshots: [("pg".to_owned(), vec![saved(&pg, saved_at)])].into(),
             catalog: cataloged.map(|id| ("pg".to_owned(), id.to_owned())).into_iter().collect(),
+            ..RepositoryListing::default()
         };
 
         assert_eq!(plan(&[], &listing, false), expected, "{saved_at} {cataloged:?}");
@@ -160,6 +161,7 @@ fn surviving_data_is_preferred_to_a_backup() {
     let successor = Node { id: other.id, unreported_since: 0, ..lost.clone() };
     let mut pg = Volume { node: Some(lost.id), ..volume("pg", ids) };
     pg.activity.standby = Some(StandbyCopy {
+        position: None,
         node: other.id,
         name: "pg.standby".to_owned(),
         snapshot: String::new(),
@@ -210,7 +212,7 @@ fn catalog_is_not_one_of_the_restored_cluster() {
 }
 
 /// Plans for a volume whose first generation a restore has ended at second 5 of the leader's clock, with the
-/// data of second 2. `backups` are pairs of a time and a generation.
+/// data of second 2. `backups` are pairs of a time and a generation, which an earlier cluster has counted.
 fn plan_after_rewind(backups: &[(u64, u64)]) -> String {
     let (pg, listing) = rewound(backups, &mut IdSource::seeded(1));
     plan(&[record(&pg, &[])], &listing, false)
@@ -225,6 +227,7 @@ fn rewound(backups: &[(u64, u64)], ids: &mut IdSource) -> (Volume, RepositoryLis
         backups.iter().map(|&(time, generation)| BackupSnapshot { generation, ..saved(&pg, time) });
     let listing = RepositoryListing {
         snapshots: [("pg".to_owned(), snapshots.collect())].into(),
+        owner: "later".to_owned(),
         ..RepositoryListing::default()
     };
     (pg, listing)
@@ -254,7 +257,23 @@ fn backup_that_a_restore_has_abandoned_is_skipped() {
 }
 
 #[test]
-fn user_chooses_if_a_wrong_clock_hides_which_backup_is_abandoned() {
+fn generations_of_the_own_cluster_overrule_a_wrong_clock() {
+    for (backups, expected) in [
+        (&[(1, 1), (4, 2)][..], "4"),
+        (&[(1, 1), (6, 1)], "1"),
+        (&[(1, 1), (4, 2), (6, 1)], "4"),
+        (&[(2, 1), (1, 2)], "1"),
+    ] {
+        let (pg, mut listing) = rewound(backups, &mut IdSource::seeded(1));
+        listing.owner.clear();
+        listing.snapshots.values_mut().for_each(|it| BackupSnapshot::sort(it));
+
+        assert_eq!(plan(&[record(&pg, &[])], &listing, false), expected, "{backups:?}");
+    }
+}
+
+#[test]
+fn user_chooses_if_a_wrong_clock_hides_which_backup_of_an_earlier_cluster_is_abandoned() {
     // The leader's clock was ahead, so a backup after the restore seems to precede it.
     assert_eq!(plan_after_rewind(&[(1, 1), (4, 2)]), "MaybeAbandoned");
     assert_eq!(plan_after_rewind(&[(4, 2)]), "MaybeAbandoned");

@@ -1,7 +1,8 @@
 //! The earlier states of volumes, and the choice among them.
 
 use swarm_types::timeline::{
-    Choice, Gap, SavedState, StateKind, Subject, Target, Unchanged, UnchangedReason, VolumeSnapshot,
+    Choice, Gap, Position, SavedState, StateKind, Subject, Target, Unchanged, UnchangedReason,
+    VolumeSnapshot,
 };
 use swarm_types::{Timestamp, VolumeId};
 
@@ -24,7 +25,9 @@ mirror!(VolumeSnapshot {
     origin: same,
     cluster: same,
     images: same,
+    position: maybe,
 } as { time_ns = time: time, completed_at_ns = completed_at: time });
+mirror!(Position { volume: id, generation: same } as { time_ns = time: time });
 mirror!(Choice { states: list, unchanged: list, without_data: same, gaps: list, warnings: same });
 mirror!(Unchanged { volume: same, reason: word });
 
@@ -123,6 +126,7 @@ impl From<&Target> for v1::TimelineTarget {
     fn from(it: &Target) -> Self {
         let target = match it {
             Target::At(time) => timeline_target::Target::AtNs(time.0),
+            Target::Newest => timeline_target::Target::AtNs(i64::MAX),
             Target::Id(id) => timeline_target::Target::Id(id.clone()),
             Target::BeforeRelease(revision) => {
                 timeline_target::Target::PointOfRevision(revision.unwrap_or_default())
@@ -136,6 +140,7 @@ impl TryFrom<v1::TimelineTarget> for Target {
     type Error = DecodeError;
     fn try_from(it: v1::TimelineTarget) -> Result<Self, DecodeError> {
         Ok(match it.target.ok_or_else(|| DecodeError::missing("target"))? {
+            timeline_target::Target::AtNs(i64::MAX) => Self::Newest,
             timeline_target::Target::AtNs(time) => Self::At(Timestamp(time)),
             timeline_target::Target::Id(id) => Self::Id(id),
             timeline_target::Target::PointOfRevision(0) => Self::BeforeRelease(None),

@@ -67,9 +67,14 @@ mirror!(Operation {
     force: same,
     progress: filled,
 } as { started_at_ns = started_at: time, stopping_since_ns = stopping_since: maybe_time });
-mirror!(Restore { source: need, owner: same, old_copy: maybe_id, needs_pool: same, stack: maybe } as {
-    max_pause_ns = max_pause: maybe_span
-});
+mirror!(Restore {
+    source: need,
+    position: maybe,
+    owner: same,
+    old_copy: maybe_id,
+    needs_pool: same,
+    stack: maybe,
+} as { max_pause_ns = max_pause: maybe_span });
 mirror!(StackRestore {
     name: same,
     revision: maybe,
@@ -82,10 +87,10 @@ mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
     as { expected_pause_ns = expected_pause: span });
 mirror!(OperationOutcome { id: id, kind: word, fault: maybe_fault, warnings: faults }
     as { ended_at_ns = ended_at: time, pause_ns = pause: span });
-mirror!(BackupRecord { snapshot: same, is_partial: same, revision: maybe } as {
+mirror!(BackupRecord { snapshot: same, position: maybe, is_partial: same, revision: maybe } as {
     taken_at_ns = taken_at: time,
 });
-mirror!(StandbyCopy { node: id, name: same, snapshot: same } as {
+mirror!(StandbyCopy { node: id, name: same, snapshot: same, position: maybe } as {
     taken_at_ns = taken_at: time,
     round_started_at_ns = round_started_at: time,
 } offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
@@ -98,6 +103,7 @@ mirror!(OldCopy {
     replaced_by: maybe_id,
     cause: maybe_word,
     revision: maybe,
+    continued_from: maybe,
 } as { left_at_ns = left_at: time, rewound_to_ns = rewound_to: maybe_time });
 mirror!(SupersededCopy {
     node: id,
@@ -131,5 +137,5 @@ mirror!(BackupRepository {
     claims_address: same,
     claims_env_file: need
 });
-mirror!(PhaseResult { phase: word, snapshots: same, warnings: faults }
+mirror!(PhaseResult { phase: word, snapshots: same, positions: list, warnings: faults }
     as { pauses_ns = pauses: spans, age_ns = age: span });

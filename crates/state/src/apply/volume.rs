@@ -11,6 +11,7 @@ use swarm_types::object::volume::{
 };
 use swarm_types::object::volume_image::inherit;
 use swarm_types::object::volume_operation::{OperationKind, VolumeActivity};
+use swarm_types::timeline::{POSITION_LEVEL, Position};
 use swarm_types::volume_names::{SLOT, anonymous_name};
 use swarm_types::{Node, NodeId, ObjectId, Refusal, SessionId, Task, TaskId, Volume, VolumeId};
 
@@ -246,6 +247,10 @@ impl Txn {
             let newest = self.tables.deployments_of(&old.stack).last();
             left.revision =
                 newest.map(|it| StackRevision { deployment: it.id, number: it.revision });
+            // An operation has recorded its own source.
+            if left.cause.is_none() {
+                left.continued_from = self.earlier_state(old, node, &copy);
+            }
         }
         if old.history().is_some() {
             // A restore's own deployment needs no restore point. Any other switch leaves a release waiting.
@@ -266,6 +271,24 @@ impl Txn {
         let removed_hostname = String::new();
         let images = if copy.has_data() { old.images.clone() } else { Vec::new() };
         Ok(Volume { node, copy, images, generation, removed_hostname, activity, ..old.clone() })
+    }
+
+    /// The state that the copy has, if it is the volume's standby copy or that of an earlier generation.
+    fn earlier_state(
+        &self,
+        old: &Volume,
+        node: Option<NodeId>,
+        copy: &CurrentCopy,
+    ) -> Option<Position> {
+        let CurrentCopy::Adopted(name) = copy else { return None };
+        let node = node.filter(|_| self.level >= POSITION_LEVEL)?;
+        let standby = old.activity.standby.as_ref();
+        if let Some(standby) = standby.filter(|it| it.node == node && it.name == *name) {
+            return standby.position;
+        }
+        let mark = self.tables.nodes.get(&node)?.volume(name)?.mark?;
+        let is_earlier = mark.volume == old.id && (1..old.generation).contains(&mark.generation);
+        is_earlier.then(|| Position::end_of(old.id, mark.generation))
     }
 
     /// True if the copy stems from the volume's present lineage. The copies that moves, standby rounds

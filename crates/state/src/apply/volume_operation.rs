@@ -10,6 +10,7 @@ use swarm_types::object::volume_operation::{
     ReleasePoint, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
+use swarm_types::timeline::POSITION_LEVEL;
 use swarm_types::volume_policy::Retention;
 use swarm_types::{Node, NodeId, OperationId, Refusal, Task, Volume, VolumeId};
 
@@ -18,6 +19,9 @@ use super::{Txn, Writer, invalid};
 /// Number of records of old copies that stay although no node reports the copy. A removed host may join
 /// again.
 const RECENT_OLD_COPIES: usize = 8;
+/// Number of earlier rewinds that stay beside them, because they tell which backups are abandoned. Each
+/// write of the volume repeats them in the log.
+const MAX_REWINDS: usize = 250;
 
 /// Says that the releases up to that log entry need no restore point.
 pub(super) const fn no_point_until(index: u64) -> ReleasePoint {
@@ -142,11 +146,17 @@ impl Txn {
         self.update(volume, Writer::Planner)
     }
 
-    /// Drops the records of old copies that no node has.
+    /// Drops the records of old copies that no node has, unless they tell of a rewind.
     pub(super) fn forget_removed_copies(&self, id: VolumeId, activity: &mut VolumeActivity) {
         let records = &mut activity.old_copies;
         let recent = records.split_off(records.len().saturating_sub(RECENT_OLD_COPIES));
+        let kept_rewinds = if self.level >= POSITION_LEVEL { MAX_REWINDS } else { 0 };
+        let rewinds = records.iter().rev().filter(|old| old.is_rewind()).take(kept_rewinds);
+        let rewinds = BTreeSet::from_iter(rewinds.map(|old| old.generation));
         records.retain(|old| {
+            if rewinds.contains(&old.generation) {
+                return true;
+            }
             let mut copies = self.tables.nodes.into_iter().flat_map(|(_, node)| &node.volumes);
             copies.any(|it| {
                 it.mark.is_some_and(|mark| mark.volume == id && old.describes(&it.name, &mark))

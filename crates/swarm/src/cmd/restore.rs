@@ -202,7 +202,7 @@ async fn from_repository(
     source.store_secret(client).await.context("store the backup secret")?;
     if !args.from.no_volumes {
         let wait = args.from.wait_for_nodes;
-        match volumes::restore(root, &newest, &point, wait, client, out).await {
+        match volumes::restore(root, &snapshot, &newest, &point, wait, client, out).await {
             Ok(()) => {}
             Err(error) if error.is::<Exit>() => return Err(error),
             Err(error) => {

@@ -3,6 +3,7 @@
 use super::volume::{CopyMark, Volume};
 use super::volume_operation::{OperationKind, StandbyCopy, VolumeActivity};
 use crate::history::StackRevision;
+use crate::timeline::Position;
 use crate::volume_names::is_incoming_copy;
 use crate::{ClusterTime, FreshId, NodeId, OperationId, Timestamp};
 
@@ -28,6 +29,9 @@ pub struct OldCopy {
     /// The time whose data the volume continued with, which abandoned all later states. `None` unless a restore
     /// or a failover has replaced the copy with a state of a known time.
     pub rewound_to: Option<Timestamp>,
+    /// The earlier state that the next copy began from. `None` if it has all writes of this one, or unrelated
+    /// data, or if the position of that state is unknown.
+    pub continued_from: Option<Position>,
 }
 
 /// A copy that the current copy has made unnecessary. A reset, an adoption and a restore without history drop
@@ -94,7 +98,14 @@ impl OldCopy {
             cause: None,
             revision: None,
             rewound_to: None,
+            continued_from: None,
         }
+    }
+
+    /// Whether the next copy began from an earlier state, which abandoned the later ones.
+    #[must_use]
+    pub const fn is_rewind(&self) -> bool {
+        self.rewound_to.is_some() || self.continued_from.is_some()
     }
 
     /// True if this is the record of the volume's copy with that name and mark.

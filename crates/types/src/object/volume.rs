@@ -13,9 +13,10 @@ use super::volume_operation::{
     Operation, OperationKind, OperationPhase, ReleasePoint, VolumeActivity,
 };
 use crate::spec::Annotations;
+use crate::timeline::Position;
 use crate::volume_names::original;
 use crate::volume_policy::{SHARED_LABEL, VolumePolicy};
-use crate::{CopyId, NodeId, VolumeId};
+use crate::{CopyId, NodeId, Timestamp, VolumeId};
 
 /// Label of a volume that sets its [`VolumeScope`].
 pub const SCOPE_LABEL: &str = "swarm.volume.scope";
@@ -104,6 +105,12 @@ impl Volume {
     pub fn is_older_than(&self, mark: &CopyMark) -> bool {
         let lead = mark.generation.saturating_sub(self.generation);
         mark.volume == self.id && (1..=u64::from(u16::MAX)).contains(&lead)
+    }
+
+    /// The state that its current copy has at that time of its node's clock.
+    #[must_use]
+    pub const fn position_at(&self, time: Timestamp) -> Position {
+        Position { volume: self.id, generation: self.generation, time }
     }
 
     /// The copy that a task must find on its node; `None` for the scope `per-node`.

@@ -10,6 +10,7 @@ use super::old_copy::{OldCopy, SupersededCopy};
 use super::volume_restore::Restore;
 use crate::fault::{OperationFault, OperationWarning};
 use crate::history::StackRevision;
+use crate::timeline::{Position, Stamp};
 use crate::volume_policy::Retention;
 use crate::{ClockOffset, ClusterTime, CopyId, NodeId, OperationId, Timestamp};
 
@@ -134,9 +135,8 @@ impl VolumeActivity {
     #[must_use]
     pub fn standby_unless_older(&self) -> Option<&StandbyCopy> {
         let backup = self.last_backup.as_ref().filter(|it| !it.is_partial);
-        self.standby
-            .as_ref()
-            .filter(|it| backup.is_none_or(|backup| backup.taken_at <= it.wall_taken_at()))
+        let standby = self.standby.as_ref();
+        standby.filter(|it| backup.is_none_or(|backup| backup.stamp().order(it.stamp()).is_le()))
     }
 
     /// How the last operation of that kind ended.
@@ -328,10 +328,20 @@ pub struct BackupRecord {
     pub snapshot: String,
     /// The point in time that it captures, by the wall clock.
     pub taken_at: Timestamp,
+    /// As [`Stamp::position`].
+    pub position: Option<Position>,
     /// It has only the folder of `swarm.backup.path`.
     pub is_partial: bool,
     /// The release that the data belongs to; `None` if the stack had no recorded deployment.
     pub revision: Option<StackRevision>,
+}
+
+impl BackupRecord {
+    /// When it was saved.
+    #[must_use]
+    pub const fn stamp(&self) -> Stamp {
+        Stamp { time: self.taken_at, position: self.position }
+    }
 }
 
 /// A consistent copy on another node.
@@ -349,6 +359,8 @@ pub struct StandbyCopy {
     pub taken_at: ClusterTime,
     /// How far the cluster's clock was ahead of the wall clock at that moment.
     pub clock_ahead: ClockOffset,
+    /// As [`Stamp::position`].
+    pub position: Option<Position>,
 }
 
 impl StandbyCopy {
@@ -356,6 +368,12 @@ impl StandbyCopy {
     #[must_use]
     pub fn wall_taken_at(&self) -> Timestamp {
         self.taken_at.wall(self.clock_ahead)
+    }
+
+    /// When its data was saved.
+    #[must_use]
+    pub fn stamp(&self) -> Stamp {
+        Stamp { time: self.wall_taken_at(), position: self.position }
     }
 }
 
@@ -382,6 +400,23 @@ pub struct PhaseResult {
     /// For a backup and a standby round: the id of each volume's snapshot, in the order of the job's volumes.
     /// For [`OperationKind::Expire`]: the last backup, if it was removed.
     pub snapshots: Vec<String>,
+    /// The states that a backup or a standby round has saved, or that a restore has read, as far as known.
+    pub positions: Vec<Position>,
     /// As [`OperationOutcome::warnings`].
     pub warnings: Vec<OperationWarning>,
+}
+
+impl PhaseResult {
+    /// The result of a phase that has frozen no task, and saved nothing.
+    #[must_use]
+    pub const fn of(phase: OperationPhase) -> Self {
+        Self {
+            phase,
+            pauses: Vec::new(),
+            age: Duration::ZERO,
+            snapshots: Vec::new(),
+            positions: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::volume::Volume;
 use super::volume_operation::Operation;
 use crate::history::{RestoreSource, SourceKind, StackRevision};
+use crate::timeline::Position;
 use crate::{CopyId, DeploymentId, FreshId, OperationId, Principal, ServiceId, Timestamp};
 
 /// One volume's part in a restore.
@@ -12,6 +13,8 @@ use crate::{CopyId, DeploymentId, FreshId, OperationId, Principal, ServiceId, Ti
 pub struct Restore {
     /// The state that the new copy gets.
     pub source: RestoreSource,
+    /// The position of that state, once the node has copied it. `None` for the state of another volume.
+    pub position: Option<Position>,
     /// The stack whose data the managers have let a deployer read. Only the node knows who saved the state.
     pub owner: String,
     /// The old copy that `source` names, unless it has already become a snapshot. For a fork, it may be the

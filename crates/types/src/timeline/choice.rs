@@ -11,6 +11,8 @@ use crate::history::{RestoreSource, StackRevision};
 pub enum Target {
     /// The newest state that was complete by this time, and that no restore or failover had abandoned by then.
     At(Timestamp),
+    /// The newest state that the present data descends from. The user's clock has no say in it.
+    Newest,
     /// The moment whose id begins with this. A periodic snapshot or a backup may cover only one group, so
     /// the other volumes go back to its time.
     Id(String),

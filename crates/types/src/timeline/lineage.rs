@@ -1,20 +1,32 @@
 //! Tells the states that a volume's data descends from, and those that were abandoned.
 //!
-//! A restore or a failover continues with the data of an earlier time. The states between that time and the
-//! switch stay in the lists, but the volume no longer has their writes.
+//! A restore, a failover or the adoption of an old copy continues with an earlier state, its parent. The states
+//! between the parent and the switch stay in the lists, but the volume no longer has their writes.
 
-use super::SavedState;
-use crate::{Timestamp, Volume, VolumeId};
+use super::{SavedState, Stamp};
+use crate::{ClockReading, ClusterTime, Timestamp, Volume, VolumeId};
 
-/// A restore or a failover.
+/// A switch to a copy that lacks the last writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rewind {
     /// The volume's id, and the generation that it ended.
     pub ended: (VolumeId, u64),
-    /// When the volume switched.
+    /// When the volume switched. It only places a [`Stamp`] that has no position.
     pub at: Timestamp,
-    /// The time of the data that the volume continued with.
-    pub to: Timestamp,
+    /// The state that the volume continued with.
+    pub parent: Stamp,
+}
+
+impl Rewind {
+    /// Whether the state is of a copy that became current with this switch, or later.
+    fn precedes(&self, state: Stamp) -> bool {
+        let (volume, generation) = self.ended;
+        match state.position {
+            // A node that is cut off keeps taking snapshots of a copy that has been replaced.
+            Some(position) if position.volume == volume => position.generation > generation,
+            _ => state.time > self.at,
+        }
+    }
 }
 
 /// The recorded rewinds of a volume, oldest first.
@@ -25,31 +37,46 @@ impl Lineage {
     /// Reads the records of the volume's old copies.
     #[must_use]
     pub fn of(volume: &Volume) -> Self {
-        let rewinds = volume.activity.old_copies.iter().filter_map(|old| {
-            let at = volume.meta.wall_time(old.left_at);
-            Some(Rewind { ended: (volume.id, old.generation), at, to: old.rewound_to? })
+        Self::dated(volume, |at| volume.meta.wall_time(at))
+    }
+
+    /// As [`Self::of`], but no rewind is in the future of `clock`, although the leader's clock was ahead then.
+    #[must_use]
+    pub fn as_of(volume: &Volume, clock: ClockReading) -> Self {
+        Self::dated(volume, |at| {
+            let recorded = volume.meta.wall_time(at);
+            if recorded > clock.wall() { at.wall(clock.ahead) } else { recorded }
+        })
+    }
+
+    fn dated(volume: &Volume, wall_time: impl Fn(ClusterTime) -> Timestamp) -> Self {
+        let rewinds = volume.activity.old_copies.iter().filter(|old| old.is_rewind()).map(|old| {
+            let at = wall_time(old.left_at);
+            let position = old.continued_from;
+            let time = old.rewound_to.or(position.map(|it| it.time.min(at))).unwrap_or(at);
+            Rewind { ended: (volume.id, old.generation), at, parent: Stamp { time, position } }
         });
         Self(rewinds.collect())
+    }
+
+    /// Dates each rewind before a state that has followed it, so that the listed time of that state selects it.
+    pub fn agree_with(&mut self, state: &SavedState) {
+        let stamp = state.stamp();
+        for rewind in self.0.iter_mut().filter(|it| it.precedes(stamp)) {
+            rewind.at = rewind.at.min(Timestamp(stamp.time.0.saturating_sub(1)));
+        }
     }
 
     /// Whether the data that the volume had at `time` descends from the state.
     #[must_use]
     pub fn leads_to(&self, state: &SavedState, time: Timestamp) -> bool {
-        self.has_ancestor(state.from, state.generation, time)
+        self.descends_from(Stamp::at(time), state.stamp())
     }
 
-    /// Whether a rewind has abandoned the backup of that time.
+    /// Whether the volume's present data does not descend from the state.
     #[must_use]
-    pub fn has_abandoned(&self, taken_at: Timestamp) -> bool {
-        !self.has_ancestor(taken_at, None, Timestamp(i64::MAX))
-    }
-
-    /// Whether a backup's time and its generation disagree on whether it is abandoned. Either can mislead: the
-    /// leader's clock may have been wrong, and a restored cluster counts some generations again.
-    #[must_use]
-    pub fn is_unsure_of(&self, taken_at: Timestamp, generation: (VolumeId, u64)) -> bool {
-        self.has_ancestor(taken_at, Some(generation), Timestamp(i64::MAX))
-            == self.has_abandoned(taken_at)
+    pub fn has_abandoned(&self, state: Stamp) -> bool {
+        !self.descends_from(Stamp::at(Timestamp(i64::MAX)), state)
     }
 
     /// Whether it is known where the volume went after the generation of this state.
@@ -61,31 +88,24 @@ impl Lineage {
     /// The last rewind before `time`, if the state is older than that rewind.
     #[must_use]
     pub fn rewind_after(&self, state: &SavedState, time: Timestamp) -> Option<&Rewind> {
-        self.0.iter().rfind(|it| state.from < it.at && it.at < time)
+        self.before(Stamp::at(time)).last().filter(|it| !it.precedes(state.stamp()))
     }
 
-    fn has_ancestor(
-        &self,
-        taken_at: Timestamp,
-        generation: Option<(VolumeId, u64)>,
-        time: Timestamp,
-    ) -> bool {
-        let mut horizon = time;
-        for rewind in self.0.iter().rev() {
-            // It happened later, or a later rewind has undone it.
-            if rewind.at >= horizon {
-                continue;
-            }
-            let is_after_rewind = match generation {
-                // A node that is cut off keeps taking snapshots of a copy that has been replaced.
-                Some((id, number)) if id == rewind.ended.0 => number > rewind.ended.1,
-                _ => taken_at > rewind.at,
-            };
-            if is_after_rewind {
-                break;
-            }
-            horizon = rewind.to;
+    /// The rewinds up to the last one that precedes the state.
+    fn before(&self, state: Stamp) -> &[Rewind] {
+        let last = self.0.iter().rposition(|it| it.precedes(state));
+        last.map_or(&[], |last| &self.0[..=last])
+    }
+
+    /// Walks from `head` over the parents, until no rewind lies between the parent and `state`.
+    fn descends_from(&self, mut head: Stamp, state: Stamp) -> bool {
+        let shared = self.before(state).len();
+        let mut passed = self.before(head).len();
+        while passed > shared {
+            head = self.0[passed - 1].parent;
+            // A parent precedes its own rewind, even if only a wrong clock dates it.
+            passed = self.before(head).len().min(passed - 1);
         }
-        taken_at <= horizon
+        state.order(head).is_le()
     }
 }

@@ -4,6 +4,7 @@
 
 mod choice;
 mod lineage;
+mod position;
 mod state;
 
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use crate::NodeId;
 
 pub use choice::{Choice, Target, Unchanged, UnchangedReason};
 pub use lineage::{Lineage, Rewind};
+pub use position::{POSITION_LEVEL, Position, Stamp};
 pub use state::{MIN_ID_PREFIX, SavedState, StateKind, VolumeSnapshot};
 
 /// Whose states are listed or chosen.

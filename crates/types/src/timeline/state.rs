@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::{Position, Stamp};
 use crate::history::{HistorySnapshot, RestoreSource, SnapshotReason, SourceKind, StackRevision};
 use crate::text::short_id;
 use crate::{Node, NodeId, Timestamp, Volume, VolumeId};
@@ -36,6 +37,8 @@ pub struct VolumeSnapshot {
     pub cluster: String,
     /// The images of the tasks that mounted the volume.
     pub images: Vec<String>,
+    /// As [`Stamp::position`]. [`SavedState::of_backup`] takes it over.
+    pub position: Option<Position>,
 }
 
 /// What a [`SavedState`] is.
@@ -91,7 +94,7 @@ pub struct SavedState {
     pub host: String,
     /// The release that the data belongs to.
     pub revision: Option<StackRevision>,
-    /// For history: the volume's id and generation.
+    /// The volume's id and generation; `None` for an old copy, and for a backup without a position.
     pub generation: Option<(VolumeId, u64)>,
     /// For an old copy: its name on the node.
     pub copy: String,
@@ -147,7 +150,7 @@ impl SavedState {
 
     /// A backup of the volume with that name.
     #[must_use]
-    pub fn of_backup(volume: &str, backup: VolumeSnapshot) -> Self {
+    pub fn of_backup(volume: &str, mut backup: VolumeSnapshot) -> Self {
         Self {
             volume: volume.to_owned(),
             stack: backup.stack.clone(),
@@ -158,10 +161,20 @@ impl SavedState {
             node: None,
             host: String::new(),
             revision: backup.revision,
-            generation: None,
+            generation: backup.position.take().map(|it| (it.volume, it.generation)),
             copy: String::new(),
             backup: Some(backup),
         }
+    }
+
+    /// When it was saved.
+    #[must_use]
+    pub fn stamp(&self) -> Stamp {
+        let position = self.generation.map(|(volume, generation)| match self.kind {
+            StateKind::History(reason) if reason.is_last() => Position::end_of(volume, generation),
+            _ => Position { volume, generation, time: self.from },
+        });
+        Stamp { time: self.from, position }
     }
 
     /// The id that it shares with the states of other volumes that were saved together with it.

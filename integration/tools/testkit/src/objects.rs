@@ -101,6 +101,7 @@ pub fn volume(node: NodeId) -> Volume {
 #[must_use]
 pub fn standby(node: NodeId) -> StandbyCopy {
     StandbyCopy {
+        position: None,
         node,
         name: "pg.standby-b".to_owned(),
         snapshot: "b".to_owned(),

@@ -15,7 +15,7 @@ use swarm_types::volume_policy::{Retention, VolumePolicy};
 use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
 use super::barrier::{self, Taken};
-use super::job::{Job, done, policy};
+use super::job::{Job, policy};
 use crate::volumes::CopyFailure;
 use crate::volumes::local_snapshot::LocalSnapshot;
 
@@ -119,6 +119,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         {
             result.warnings.push(warning);
         }
+        result.positions.push(volume.position_at(*new.span().start()));
         result.snapshots.push(new.id);
     }
     result.age = Instant::now().duration_since(snapshot.taken_at);
@@ -199,7 +200,7 @@ async fn remove_expired(
 pub(super) async fn expire(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let wanted = job.operation.snapshot.as_str();
     let staging = job.staging_dir().await?;
-    let mut result = done(OperationPhase::Copying);
+    let mut result = PhaseResult::of(OperationPhase::Copying);
     for (repository, volume) in repositories(job)?.iter().zip(&job.spec.volumes) {
         let all = repository.snapshots().await?;
         // The client has resolved the name. A repeated job may find the snapshots removed.
@@ -260,7 +261,7 @@ pub(super) async fn check(job: &Job) -> Result<PhaseResult, CopyFailure> {
     for repository in repositories(job)? {
         repository.check(&staging.empty_folder(CACHE).await?).await?;
     }
-    Ok(done(OperationPhase::Copying))
+    Ok(PhaseResult::of(OperationPhase::Copying))
 }
 
 /// The repository of each volume.

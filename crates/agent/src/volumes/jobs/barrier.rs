@@ -13,7 +13,7 @@ use swarm_types::fault::OperationWarning;
 use swarm_types::object::volume_operation::OperationPhase::{self, Copying, Freezing, Preparing};
 use swarm_types::object::volume_operation::PhaseResult;
 
-use super::job::{Job, done};
+use super::job::Job;
 use crate::volumes::CopyFailure;
 use crate::volumes::local_snapshot::LocalSnapshot;
 
@@ -46,7 +46,8 @@ pub(super) async fn take(
     let now = Timestamp::now();
     let span = now.before(snapshot.taken_at.elapsed())..=now;
     pass(job, Freezing).await;
-    let mut result = PhaseResult { pauses: snapshot.pauses_of(&job.names()), ..done(Copying) };
+    let mut result =
+        PhaseResult { pauses: snapshot.pauses_of(&job.names()), ..PhaseResult::of(Copying) };
     if !is_one_instant && !volumes.is_empty() {
         result.warnings.push(OperationWarning::NotOneInstant { volumes: job.names() });
     }
@@ -62,7 +63,7 @@ async fn pass(job: &Job, phase: OperationPhase) {
     }
     // The other nodes may be waiting for permits that are held by jobs which wait for this node.
     job.release_permit();
-    job.report(Report::Done((&done(phase)).into())).await;
+    job.report(Report::Done((&PhaseResult::of(phase)).into())).await;
     while !is_over() {
         // `job` has the sender, so this returns only after a change.
         let _ = list.changed().await;

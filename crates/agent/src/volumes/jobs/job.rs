@@ -14,7 +14,7 @@ use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_job::{ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
-    Operation, OperationKind, OperationPhase, OperationProgress, PhaseResult,
+    Operation, OperationKind, OperationPhase, OperationProgress,
 };
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{OperationId, Volume};
@@ -212,12 +212,6 @@ impl Job {
         let request = v1::ReportVolumeJobRequest { session_id, epoch, operation, report };
         answer(client.report_volume_job(request)).await.map(drop)
     }
-}
-
-/// The result of a phase that froze no task.
-pub(super) fn done(phase: OperationPhase) -> PhaseResult {
-    let (pauses, age, snapshots, warnings) = Default::default();
-    PhaseResult { phase, pauses, age, snapshots, warnings }
 }
 
 pub(super) fn policy(volume: &Volume) -> VolumePolicy {

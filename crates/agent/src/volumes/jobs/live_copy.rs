@@ -15,7 +15,7 @@ use swarm_types::object::volume_image::ImageRecord;
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 
 use super::barrier::{self, Taken};
-use super::job::{Job, copy_name, done, is_published, new_mark};
+use super::job::{Job, copy_name, is_published, new_mark};
 use crate::volumes::CopyFailure;
 use crate::volumes::local_snapshot::LocalSnapshot;
 
@@ -25,7 +25,7 @@ pub(super) async fn copy(job: &Job) -> Result<PhaseResult, CopyFailure> {
         published += usize::from(is_published(job.runtime(), volume, job.spec.id).await?);
     }
     if published == job.spec.volumes.len() {
-        return Ok(done(OperationPhase::Copying));
+        return Ok(PhaseResult::of(OperationPhase::Copying));
     }
     // The daemon has restarted, and other copies already show the moment of the first attempt.
     let has_missed_barrier =
@@ -46,7 +46,7 @@ pub(super) async fn copy(job: &Job) -> Result<PhaseResult, CopyFailure> {
         publish(job, volume, &mut snapshot, &staging).await?;
     }
     // As in a backup, it is only a warning if the other nodes have copied a slightly later moment.
-    Ok(PhaseResult { warnings: result.warnings, ..done(OperationPhase::Copying) })
+    Ok(PhaseResult { warnings: result.warnings, ..PhaseResult::of(OperationPhase::Copying) })
 }
 
 fn source_of(volume: &Volume) -> Result<&RestoreSource, CopyFailure> {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::history::Budget;
 use super::increments::Increments;
-use super::job::{Job, done};
+use super::job::Job;
 use super::link::{Link, Target};
 use crate::volumes::CopyFailure;
 
@@ -78,7 +78,7 @@ pub(super) async fn run_phases(
     if job.phase() == Some(OperationPhase::Copying) {
         precopy(job, &mut copiers).await?;
         job.node.task_mounters(job.names()).await?;
-        job.report(Report::Done((&done(OperationPhase::Copying)).into())).await;
+        job.report(Report::Done((&PhaseResult::of(OperationPhase::Copying)).into())).await;
     }
     job.await_phase(OperationPhase::Finishing).await;
     let stopped = job.node.task_mounters(job.names()).await?;
@@ -94,7 +94,7 @@ pub(super) async fn run_phases(
         .await
         .map_err(|_| CopyFault::PeerTimedOut { limit: LAST_SYNC_TIMEOUT })??;
     stopped.check_no_start().await?;
-    Ok(done(OperationPhase::Finishing))
+    Ok(PhaseResult::of(OperationPhase::Finishing))
 }
 
 /// Repeats the copy until a round is short, or no longer gets shorter.

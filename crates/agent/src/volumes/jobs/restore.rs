@@ -17,9 +17,10 @@ use swarm_types::object::volume_image::ImageRecord;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::object::volume_restore::Restore;
 use swarm_types::text::short_id;
+use swarm_types::timeline::Position;
 use tracing::warn;
 
-use super::job::{Job, copy_name, done, is_published, new_mark, pull_images};
+use super::job::{Job, copy_name, is_published, new_mark, pull_images};
 use crate::volumes::CopyFailure;
 use crate::volumes::local_snapshot::LocalSnapshot;
 use crate::volumes::mounters::Mounters;
@@ -37,8 +38,10 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     job.node.task_mounters(replaced.clone()).await?;
     let (saved, local): (Vec<_>, Vec<_>) =
         parts.into_iter().partition(|it| it.restore.source.kind == SourceKind::Backup);
+    let mut positions = Vec::new();
     // These come first, because a snapshot may expire during a download.
     for part in &local {
+        positions.extend(part.local_position().await?);
         if !is_published(job.runtime(), part.volume, job.spec.id).await? {
             part.restore_local().await?;
         }
@@ -48,7 +51,10 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     if let Err(why) = pull_images(&job.node, &job.spec.images).await {
         warn!(%why, "restoring volumes without the images of their services");
     }
-    for (part, (repository, snapshot)) in saved.iter().zip(backups) {
+    for ((part, sent), (repository, snapshot)) in
+        saved.iter().zip(&job.spec.repositories).zip(backups)
+    {
+        positions.extend(snapshot.stamp(&sent.writer).position);
         if !is_published(job.runtime(), part.volume, job.spec.id).await? {
             let folder = part.stage_empty(snapshot.bytes).await?;
             repository.restore(&snapshot.id, &folder).await?;
@@ -57,7 +63,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
         }
     }
     job.node.task_mounters(replaced).await?;
-    Ok(done(OperationPhase::Copying))
+    Ok(PhaseResult { positions, ..PhaseResult::of(OperationPhase::Copying) })
 }
 
 /// The work on one volume.
@@ -71,14 +77,30 @@ struct Part<'j> {
 }
 
 impl Part<'_> {
+    /// The old copy that the source names, unless it has become a snapshot.
+    async fn old_copy(&self) -> Result<Option<ReportedVolume>, CopyFailure> {
+        let mut copies = self.job.runtime().storage().reported_volumes().await?;
+        copies.retain(|it| it.mark.is_some_and(|mark| Some(mark.id) == self.restore.old_copy));
+        Ok(copies.pop())
+    }
+
+    /// The position of a source on this node; `None` if it is gone.
+    async fn local_position(&self) -> Result<Option<Position>, CopyFailure> {
+        if let Some(mark) = self.old_copy().await?.and_then(|it| it.mark) {
+            return Ok(Some(Position::end_of(mark.volume, mark.generation)));
+        }
+        let source = &self.restore.source;
+        let Ok(id) = source.id.parse() else { return Ok(None) };
+        let kept = self.job.runtime().storage().find_in_history(&source.volume, id).await?;
+        Ok(kept.map(|it| it.about.position()))
+    }
+
     /// An old copy may become a snapshot with the same id at any moment, so the history is the fallback.
     async fn restore_local(&self) -> Result<(), CopyFailure> {
         let runtime = self.job.runtime();
         let source = &self.restore.source;
         let mut failure = self.missing();
-        let mut copies = runtime.storage().reported_volumes().await?;
-        copies.retain(|it| it.mark.is_some_and(|mark| Some(mark.id) == self.restore.old_copy));
-        if let Some(copy) = copies.pop() {
+        if let Some(copy) = self.old_copy().await? {
             match self.restore_old_copy(copy).await {
                 Ok(()) => return Ok(()),
                 Err(cause) => failure = cause,

@@ -9,7 +9,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase, Phase
 use swarm_types::rehearsal::fork_name;
 use tracing::{debug, info, warn};
 
-use super::job::{Job, done, pull_images};
+use super::job::{Job, pull_images};
 use super::{backup, conversion, live_copy, moves, restore, restore_point, standby};
 use crate::volumes::{CopyFailure, NodeVolumes};
 
@@ -97,7 +97,7 @@ impl Job {
         }
         pull_images(&self.node, &self.spec.images).await?;
         self.node.task_mounters(self.names()).await?;
-        Ok(done(OperationPhase::Copying))
+        Ok(PhaseResult::of(OperationPhase::Copying))
     }
 
     /// Deletes the source of a move.
@@ -108,7 +108,7 @@ impl Job {
                 self.runtime().storage().remove_stale_copy(&copy.name, mark.id).await?;
             }
         }
-        Ok(done(OperationPhase::Copying))
+        Ok(PhaseResult::of(OperationPhase::Copying))
     }
 }
 

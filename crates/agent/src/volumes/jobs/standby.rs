@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
+use swarm_types::Timestamp;
 use swarm_types::fault::{CopyFault, JobFault};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 
 use super::history::Budget;
 use super::increments::Increments;
-use super::job::{Job, done};
+use super::job::Job;
 use super::link::Link;
 use crate::volumes::CopyFailure;
 use crate::volumes::local_snapshot::LocalSnapshot;
@@ -37,7 +38,7 @@ pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
     send_history(job, &mut transfers).await;
     let checked_at = Instant::now();
     if is_idle(job, &transfers).await? {
-        return Ok(result(&transfers, checked_at));
+        return Ok(result(job, &transfers, checked_at));
     }
     let _permit = if transfers.iter().any(|it| it.common.is_none()) {
         let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
@@ -54,7 +55,8 @@ pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
         transfer.send(snapshot, volume.policy().rate_limit.or(default_rate)).await?;
     }
     try_join_all(transfers.iter().map(Increments::publish)).await?;
-    Ok(PhaseResult { pauses: taken.pauses_of(&job.names()), ..result(&transfers, taken.taken_at) })
+    let pauses = taken.pauses_of(&job.names());
+    Ok(PhaseResult { pauses, ..result(job, &transfers, taken.taken_at) })
 }
 
 /// History gets a quarter of the interval, or of the margin that an automatic failover leaves. The round's
@@ -91,8 +93,11 @@ async fn is_idle(job: &Job, transfers: &[Increments<'_>]) -> Result<bool, CopyFa
     Ok(true)
 }
 
-fn result(transfers: &[Increments<'_>], taken_at: Instant) -> PhaseResult {
+fn result(job: &Job, transfers: &[Increments<'_>], taken_at: Instant) -> PhaseResult {
     let sent = transfers.iter().filter_map(|it| it.common.as_ref());
     let snapshots = sent.map(|it| it.id.to_string()).collect();
-    PhaseResult { age: taken_at.elapsed(), snapshots, ..done(OperationPhase::Copying) }
+    let age = taken_at.elapsed();
+    let time = Timestamp::now().before(age);
+    let positions = job.spec.volumes.iter().map(|it| it.position_at(time)).collect();
+    PhaseResult { age, snapshots, positions, ..PhaseResult::of(OperationPhase::Copying) }
 }

@@ -4,12 +4,12 @@
 //! volume, to another stack, or to the same volume before a reset.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
+use swarm_types::Volume;
 use swarm_types::backup_snapshot::BackupSnapshot;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::timeline::Lineage;
-use swarm_types::{Timestamp, Volume};
 
 use super::RecordedVolume;
 
@@ -20,6 +20,8 @@ pub struct RepositoryListing {
     pub snapshots: BTreeMap<String, Vec<BackupSnapshot>>,
     /// The id of each volume in the newest catalog, which may be newer than the restored state.
     pub catalog: BTreeMap<String, String>,
+    /// The id under which the cluster of the restored state owned the repository.
+    pub owner: String,
 }
 
 /// The plan for one volume, provided that no [`Survivor`](super::Survivor) has its data.
@@ -50,7 +52,7 @@ pub enum RestoreSource<'a> {
     InDoubt,
     /// A restore or a failover has abandoned all its backups, so the user must choose.
     Abandoned,
-    /// It is unclear whether a recent backup came before a restore or a failover, so the user must choose.
+    /// It is unclear whether another cluster's backup came before a restore or a failover, so the user must choose.
     MaybeAbandoned,
 }
 
@@ -62,6 +64,8 @@ struct Candidate<'a, 'r> {
     under_name: &'a [BackupSnapshot],
     /// Those of them that hold this volume's data, oldest first.
     own: Vec<&'a BackupSnapshot>,
+    /// As [`RepositoryListing::owner`].
+    owner: &'a str,
 }
 
 /// Plans the restore of each volume that has data, in the order to restore them. `written_at` is the time of
@@ -88,7 +92,7 @@ pub fn plan_restore<'a>(
             .collect();
         // A volume that had data but has no snapshot is listed too, so that the user learns of the loss.
         if !own.is_empty() || volume.is_some_and(|volume| volume.copy.has_data()) {
-            all.push(Candidate { name, record, under_name, own });
+            all.push(Candidate { name, record, under_name, own, owner: &listing.owner });
         }
     }
     // Volumes without a snapshot come last. A drill starts them empty, which must not interfere with
@@ -129,12 +133,6 @@ fn has_data_of(
     cataloged == Some(&snapshot.volume) || snapshot.time >= written_at
 }
 
-/// The moment that a snapshot shows. A database dump shows no single one, so the start of its backup counts.
-fn taken_at(snapshot: &BackupSnapshot) -> Timestamp {
-    let started = Timestamp(0).after(snapshot.time.duration_since(UNIX_EPOCH).unwrap_or_default());
-    snapshot.taken.as_ref().map_or(started, |span| *span.start())
-}
-
 impl<'a> Candidate<'a, '_> {
     /// Chooses this volume's snapshot, or says why it gets none. `all` are the volumes of the restore.
     fn source(&self, all: &[Self], is_drill: bool) -> RestoreSource<'a> {
@@ -171,19 +169,19 @@ impl<'a> Candidate<'a, '_> {
     /// Whether the snapshot shows writes that the volume has since discarded, because a restore or a
     /// failover took it back to an earlier state.
     fn has_abandoned(&self, snapshot: &BackupSnapshot) -> bool {
-        self.record.is_some_and(|it| Lineage::of(it.volume).has_abandoned(taken_at(snapshot)))
+        let stamp = snapshot.stamp(self.owner);
+        self.record.is_some_and(|it| Lineage::of(it.volume).has_abandoned(stamp))
     }
 
-    /// Whether a snapshot's generation contradicts [`Self::has_abandoned`], which goes by clocks. Backups
-    /// before the `chosen` one don't count, because they can't change the choice.
+    /// Whether the generation of another cluster's snapshot contradicts [`Self::has_abandoned`], which goes by its
+    /// time. Either can mislead. Backups before the `chosen` one don't count, because they can't change the choice.
     fn has_doubt_since(&self, chosen: Option<&BackupSnapshot>) -> bool {
         let Some(RecordedVolume { volume, .. }) = self.record else { return false };
         let lineage = Lineage::of(volume);
         self.own
             .iter()
             .skip_while(|snapshot| chosen.is_some_and(|it| it.backup != snapshot.backup))
-            .filter(|snapshot| volume.id.as_str() == snapshot.volume)
-            .any(|it| lineage.is_unsure_of(taken_at(it), (volume.id, it.generation)))
+            .any(|it| lineage.has_abandoned(it.stamp(&it.cluster)) != self.has_abandoned(it))
     }
 
     /// Whether its newest snapshot has the whole volume, and not only a folder.

@@ -58,7 +58,7 @@ impl Recovery {
         let name = volume.name();
         let backup = volume.activity.last_backup.as_ref();
         // A restore or failover has taken the volume back to a state before its last backup.
-        let is_abandoned = backup.is_some_and(|it| Lineage::of(volume).has_abandoned(it.taken_at));
+        let is_abandoned = backup.is_some_and(|it| Lineage::of(volume).has_abandoned(it.stamp()));
         match self {
             Self::Standby => {
                 format!("use its standby copy with `swarm volume failover{force_flag} {name}`")

@@ -141,7 +141,7 @@ impl VolumeStatus {
             return None;
         }
         // The volume has gone back to a state before that backup. Its `problem` names the command for that case.
-        if Lineage::of(&self.volume).has_abandoned(backup.taken_at) {
+        if Lineage::of(&self.volume).has_abandoned(backup.stamp()) {
             return None;
         }
         let group = VolumeGroup::of(view, &self.volume);

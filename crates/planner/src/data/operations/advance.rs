@@ -149,7 +149,7 @@ fn after_stop(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: A
     let now = builder.now;
     // A move or a conversion now copies the last changes.
     if running.operation.kind.has_last_pass() {
-        return Step::Decide(running.enter(OperationPhase::Finishing, None, now));
+        return Step::Decide(running.enter(OperationPhase::Finishing, None, &[], now));
     }
     if awaits_turn(view, running, now) {
         return Step::Wait(Some(now.after(TURN_INTERVAL)));

@@ -14,6 +14,7 @@ use swarm_types::object::volume_operation::{
     StandbyCopy, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
+use swarm_types::timeline::{POSITION_LEVEL, Position};
 use swarm_types::volume_policy::Retention;
 use swarm_types::{Change, ClockReading, ClusterTime, IdSource, Meta, NodeId, OperationId, Volume};
 
@@ -72,8 +73,15 @@ pub fn report_job(
         JobReport::Done(result) if result.phase != phase => VolumeDecision::default(),
         // Only the leader ends the phase `Stopping`.
         JobReport::Done(_) if phase == OperationPhase::Stopping => VolumeDecision::default(),
-        JobReport::Done(result) => done(view, &running, &part, result, ids, clock)
-            .unwrap_or_else(|fault| running.fail(fault, now)),
+        JobReport::Done(result) => {
+            let mut result = result.clone();
+            // An older manager could not store them.
+            if view.level() < POSITION_LEVEL {
+                result.positions.clear();
+            }
+            done(view, &running, &part, &result, ids, clock)
+                .unwrap_or_else(|fault| running.fail(fault, now))
+        }
     }
 }
 
@@ -115,7 +123,9 @@ fn done(
                 let late = all.find(|result| {
                     running.operation.copies_live_data() && !result.warnings.is_empty()
                 });
-                let mut decision = running.enter(OperationPhase::Stopping, late, clock.now);
+                let read = results.iter().flat_map(|(_, result)| &result.positions);
+                let read = Vec::from_iter(read.copied());
+                let mut decision = running.enter(OperationPhase::Stopping, late, &read, clock.now);
                 record_read(view, running, None, &mut decision);
                 return Ok(decision);
             }
@@ -243,12 +253,14 @@ fn record(
     for (index, &(volume, operation)) in running.volumes.iter().enumerate() {
         let pause = result.pauses.get(index).copied().unwrap_or_default();
         let snapshot = || result.snapshots.get(index).cloned().unwrap_or_default();
+        let position = Position::find(&result.positions, volume.id);
         let mut activity = ended(volume, &OperationOutcome { pause, ..outcome.clone() });
         match operation.kind {
             OperationKind::Backup => {
                 activity.last_backup = Some(BackupRecord {
                     snapshot: snapshot(),
                     taken_at: taken_at.wall(clock.ahead),
+                    position,
                     is_partial: volume.policy().path.is_some(),
                     revision: operation.data_revision,
                 });
@@ -270,6 +282,7 @@ fn record(
                     round_started_at: started_at,
                     taken_at,
                     clock_ahead: clock.ahead,
+                    position,
                 };
                 record_round(&mut activity, copy, is_idle, now);
                 obsolete::release(view, volume, &mut activity);

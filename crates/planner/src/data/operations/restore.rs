@@ -77,6 +77,7 @@ pub(crate) fn start_restore(
         }
         operation.restore = Some(Restore {
             source: source.clone(),
+            position: None,
             owner: request.owner.clone(),
             old_copy: copy,
             needs_pool: needs_pool(view, volume),
@@ -184,7 +185,15 @@ pub(super) fn part_in(
     let old_copy = old_copy(view, &source, node);
     let needs_pool = request.kind == OperationKind::Restore && needs_pool(view, volume);
     let owner = volume.stack.clone();
-    Ok(Some(Restore { source, owner, old_copy, needs_pool, max_pause: None, stack: None }))
+    Ok(Some(Restore {
+        source,
+        position: None,
+        owner,
+        old_copy,
+        needs_pool,
+        max_pause: None,
+        stack: None,
+    }))
 }
 
 /// The time of the source if it is its volume's last backup, which a client may name by its id alone.

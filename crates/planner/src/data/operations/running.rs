@@ -14,6 +14,7 @@ use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, PhaseResult,
     VolumeActivity,
 };
+use swarm_types::timeline::Position;
 use swarm_types::{
     Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Timestamp, Volume,
 };
@@ -123,18 +124,22 @@ impl<'v> Running<'v> {
     }
 
     /// Begins the phase `Stopping` or `Finishing`. The services' downtime counts from the start of `Stopping`.
-    /// The warnings of `result` become those of the outcome.
+    /// The warnings of `result` become those of the outcome. `positions` are those of a restore's sources.
     pub(super) fn enter(
         &self,
         phase: OperationPhase,
         result: Option<&PhaseResult>,
+        positions: &[Position],
         now: ClusterTime,
     ) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
             let stopping_since = operation.stopping_since.or(Some(now));
-            let operation =
+            let mut operation =
                 Operation { phase, stopping_since, reported: result.cloned(), ..operation.clone() };
+            if let Some(restore) = &mut operation.restore {
+                restore.position = Position::find(positions, volume.id);
+            }
             decision.set(volume, volume.activity.with(operation));
         }
         decision
@@ -215,6 +220,7 @@ impl<'v> Running<'v> {
                 left.replaced_by = Some(operation.id);
                 left.cause = Some(operation.kind);
                 left.rewound_to = rewinds_to(volume, operation);
+                left.continued_from = continues_from(volume, operation);
                 left.revision = stack_revision(view, &volume.stack);
             }
             if let Some(lost) = lost_writes {
@@ -382,4 +388,12 @@ fn rewinds_to(volume: &Volume, operation: &Operation) -> Option<Timestamp> {
         return activity.standby.as_ref().map(|it| it.wall_taken_at());
     }
     operation.restore.as_ref()?.source.taken_at
+}
+
+/// As [`rewinds_to`], for the position of that state.
+fn continues_from(volume: &Volume, operation: &Operation) -> Option<Position> {
+    if operation.kind == OperationKind::Failover {
+        return volume.activity.standby.as_ref()?.position;
+    }
+    operation.restore.as_ref()?.position
 }

@@ -52,15 +52,9 @@ impl Disk {
                     .insert(name.clone(), (ReportedVolume { name, ..Default::default() }, 0));
                 self.report(world, node);
             }
-            let (pauses, age, warnings) = Default::default();
             let snapshots = vec![job.id.to_string()];
-            let done = JobReport::Done(PhaseResult {
-                phase: operation.phase,
-                pauses,
-                age,
-                snapshots,
-                warnings,
-            });
+            let done =
+                JobReport::Done(PhaseResult { snapshots, ..PhaseResult::of(operation.phase) });
             let ids = &mut IdSource::seeded(1);
             let decision = report_job(&world.view(), node, job.id, &done, ids, world.clock());
             world.change_all(decision.changes);

@@ -577,8 +577,7 @@ fn nodes_of_a_fork_freeze_together() {
             let view = rig.world.view();
             let operation = view.volume_by_name(copy).unwrap().operation().unwrap();
             assert_eq!((operation.phase, operation.node), (phase, *node));
-            let (pauses, age, snapshots, warnings) = Default::default();
-            let done = JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings });
+            let done = JobReport::Done(PhaseResult::of(phase));
             report(&mut rig, copy, &done);
         }
     }
@@ -598,8 +597,7 @@ fn nodes_of_a_fork_freeze_together() {
             vec![swarm_types::object::volume::ReportedVolume { name, ..Default::default() }];
         let session = view.node(&node).unwrap().session.as_ref().unwrap().id;
         rig.world.change(Change::ReportVolumes { node, session, volumes, pool: None });
-        let (pauses, age, snapshots) = Default::default();
-        let done = PhaseResult { phase: OperationPhase::Copying, pauses, age, snapshots, warnings };
+        let done = PhaseResult { warnings, ..PhaseResult::of(OperationPhase::Copying) };
         report(&mut rig, copy, &JobReport::Done(done));
     }
 

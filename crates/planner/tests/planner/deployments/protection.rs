@@ -214,6 +214,7 @@ fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
             let Volume { id, mut activity, .. } = pg(&rig);
             let snapshot = "a".repeat(64);
             activity.last_backup = Some(BackupRecord {
+                position: None,
                 snapshot,
                 taken_at: Timestamp(1),
                 is_partial: false,

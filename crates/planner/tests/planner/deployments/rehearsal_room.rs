@@ -181,6 +181,7 @@ fn backup_is_restored_on_the_standby_node_if_that_can_take_it() {
         let volume = Arc::clone(rig.world.view().volume_by_name("s_data").unwrap());
         let mut activity = volume.activity.clone();
         activity.standby = Some(StandbyCopy {
+            position: None,
             node: standby,
             name: "s_data.standby-1".to_owned(),
             snapshot: String::new(),
@@ -223,6 +224,7 @@ fn add_standby_copy(rig: &mut Rig, taken_at: ClusterTime) -> (NodeId, CopyId) {
     });
     let mut activity = volume.activity.clone();
     activity.standby = Some(StandbyCopy {
+        position: None,
         node,
         name,
         snapshot: String::new(),

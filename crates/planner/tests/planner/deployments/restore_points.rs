@@ -58,8 +58,7 @@ fn send(rig: &mut Rig, report: &JobReport) {
 fn complete_point(rig: &mut Rig) {
     rig.world.settle();
     while let Some(Operation { phase, .. }) = point(rig) {
-        let (pauses, age, snapshots, warnings) = Default::default();
-        send(rig, &JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings }));
+        send(rig, &JobReport::Done(PhaseResult::of(phase)));
     }
 }
 
@@ -121,9 +120,8 @@ fn thaw_early(rig: &mut Rig) {
     let mut attempts = BTreeSet::new();
     while let Some(Operation { id, phase, .. }) = point(rig) {
         attempts.insert(id);
-        let (pauses, age, snapshots) = Default::default();
         let warnings = vec![OperationWarning::NotOneInstant { volumes: vec!["pg".to_owned()] }];
-        send(rig, &JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings }));
+        send(rig, &JobReport::Done(PhaseResult { warnings, ..PhaseResult::of(phase) }));
         rig.world.settle();
     }
     assert_eq!(attempts.len(), 2);

@@ -1,11 +1,12 @@
 //! A restore of the stack returns to the specs that belong to its data.
 
 use swarm_planner::{
-    AdmissionContext, ConflictPolicy, OperationRequest, Rejection, RollbackTarget,
-    StackRestorePlan, StackRestoreRequest, admit_restore, start_operation, start_stack, stop_stack,
+    AdmissionContext, ChoiceRequest, ConflictPolicy, OperationRequest, Rejection, RollbackTarget,
+    StackRestorePlan, StackRestoreRequest, admit_restore, choose_states, start_operation,
+    start_stack, stop_stack,
 };
 use swarm_types::fault::OperationFault;
-use swarm_types::history::StackRevision;
+use swarm_types::history::{SnapshotReason, StackRevision};
 use swarm_types::object::deployment::DeploymentState::{
     self, Completed, NotRolledBack, RolledBack,
 };
@@ -14,6 +15,7 @@ use swarm_types::object::volume_restore::StackRestore;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::timeline::{SavedState, StateKind, Subject, Target, VolumeSnapshot};
 use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, HISTORY_LABEL};
 use swarm_types::{Change, Origin, Volume};
 use testkit::objects::{history_source, stack_restore};
@@ -130,6 +132,73 @@ fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
         assert_eq!(release(&mut rig, &next), Completed);
         assert_eq!(rig.started("m:"), ["m:2-ends"], "{mode:?}");
     }
+}
+
+/// Deploys these files after the first release, or rolls back for `None`. Returns the revision whose data
+/// `stack rollback --data` then restores.
+fn undone_to(releases: &[Option<&StackSpec>]) -> Result<u64, String> {
+    let (mut rig, _) = deployed(&with_secret(first(MODE), "one"));
+    let mut states = Vec::new();
+    for files in releases {
+        let Some(files) = files else {
+            assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+            continue;
+        };
+        let StackRestore { revision, taken_at, .. } = moment(&mut rig);
+        let id = format!("point-{:02}", states.len());
+        let saved = VolumeSnapshot {
+            id,
+            revision,
+            stack: "s".into(),
+            time: taken_at.expect("it is known"),
+            ..VolumeSnapshot::default()
+        };
+        let kind = StateKind::History(SnapshotReason::Release);
+        states.push(SavedState { kind, backup: None, ..SavedState::of_backup("pg", saved) });
+        rig.submit(files, DeployOptions { run_ended: true, ..DeployOptions::default() });
+        work(&mut rig, 10);
+        rig.finish();
+        assert_eq!(revision.map(|it| it.number + 1), Some(rig.newest().revision));
+    }
+    let subject = Subject::Stack("s".to_owned());
+    let target = Target::BeforeRelease(None);
+    let request = ChoiceRequest { subject, target, node: None, states, gaps: Vec::new() };
+    let choice = choose_states(&rig.world.view(), &request, &|_| true);
+    Ok(choice.map_err(|it| it.to_string())?.states[0].revision.expect("it has one").number)
+}
+
+#[test]
+fn data_rollback_skips_the_deploys_that_only_repeat_the_migration() {
+    let release = with_secret(second(MODE), "one");
+    for count in [1, 2, 13] {
+        assert_eq!(undone_to(&vec![Some(&release); count]), Ok(1), "{count}");
+    }
+
+    let other = with_secret(files(MODE, ["m:3-ends", "app:2", "db:2"]), "one");
+    let rotated = with_secret(second(MODE), "two");
+    assert_eq!(undone_to(&[Some(&release), Some(&other)]), Ok(2));
+    assert_eq!(undone_to(&[Some(&release), Some(&rotated)]), Ok(2));
+
+    let same_database = with_secret(files(MODE, ["m:2-ends", "app:2", "db:1"]), "one");
+    let earlier = with_secret(first(MODE), "one");
+    assert_eq!(undone_to(&[Some(&same_database), None, Some(&earlier)]), Ok(3));
+}
+
+#[test]
+fn data_rollback_asks_for_a_revision_after_a_rerun_from_a_host_folder() {
+    let mut release = with_secret(second(MODE), "one");
+    let folder = Mount {
+        kind: MountKind::Bind,
+        source: "/srv/sql".into(),
+        target: "/sql".into(),
+        read_only: true,
+        ..Mount::default()
+    };
+    container(&mut release.services[1].spec).mounts.push(folder);
+
+    let refusal = undone_to(&[Some(&release); 2]).unwrap_err();
+
+    assert!(refusal.contains("--revision 2"), "{refusal}");
 }
 
 #[test]

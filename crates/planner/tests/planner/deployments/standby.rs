@@ -47,11 +47,7 @@ fn complete_round(rig: &mut Rig) {
         volumes: vec![plain(&copy)],
         pool: None,
     });
-    let (pauses, age, warnings) = Default::default();
-    send(
-        rig,
-        &JobReport::Done(PhaseResult { phase, pauses, age, snapshots: vec![copy], warnings }),
-    );
+    send(rig, &JobReport::Done(PhaseResult { snapshots: vec![copy], ..PhaseResult::of(phase) }));
 }
 
 /// A deployed stack whose first round runs.

@@ -9,7 +9,8 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume, RequiredCopy};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
-use swarm_types::{CopyId, NodeId, OperationId, Task, TaskState, VolumeId};
+use swarm_types::timeline::Position;
+use swarm_types::{CopyId, NodeId, OperationId, Task, TaskState, Timestamp, Volume, VolumeId};
 
 use super::{Rig, plain};
 
@@ -19,6 +20,8 @@ pub(super) struct Files {
     copies: BTreeMap<CopyId, Vec<u64>>,
     /// The newest backup of each volume, by name.
     backups: BTreeMap<String, Vec<u64>>,
+    /// The positions of those backups, by the id of their volume.
+    positions: BTreeMap<VolumeId, Position>,
     /// The writes that the current copy of each volume must have.
     acknowledged: BTreeMap<VolumeId, Vec<u64>>,
     /// Copies that moves have made. With any other new copy, the user gives up writes.
@@ -260,6 +263,9 @@ impl Rig {
             let name = volume.name();
             let copy = &volume.operation().expect("it has one").copy;
             let writes = self.writes(node, name);
+            if let JobReport::Done(result) = &mut report {
+                result.positions.extend(self.position(kind, volume));
+            }
             match kind {
                 Move | Convert if phase == OperationPhase::Copying => {}
                 Standby if is_idle => {}
@@ -285,6 +291,20 @@ impl Rig {
         }
         self.files.reports.push((node, job.id, report.clone()));
         Some(report)
+    }
+
+    /// The state that a job saves or reads. Each write takes a nanosecond of the nodes' clocks.
+    fn position(&mut self, kind: OperationKind, volume: &Volume) -> Option<Position> {
+        let now =
+            volume.position_at(Timestamp(self.world.now.0 + self.files.last_write.cast_signed()));
+        if kind == OperationKind::Backup {
+            self.files.positions.insert(volume.id, now);
+        }
+        if kind == OperationKind::Standby {
+            Some(now)
+        } else {
+            self.files.positions.get(&volume.id).copied()
+        }
     }
 
     /// Makes a complete copy that no task accepts. A job that starts again leaves it as it is.
@@ -327,9 +347,8 @@ impl Rig {
 
 /// The success of a phase, with that many snapshots.
 pub(super) fn done(phase: OperationPhase, snapshots: usize) -> JobReport {
-    let (pauses, age, warnings) = Default::default();
     let snapshots = (0..snapshots).map(|it| format!("snapshot-{it}")).collect();
-    JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings })
+    JobReport::Done(PhaseResult { snapshots, ..PhaseResult::of(phase) })
 }
 
 /// A failure that the managers treat in no special way, as from a newer node.

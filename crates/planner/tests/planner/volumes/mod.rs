@@ -16,6 +16,7 @@ mod history_problems;
 mod labels;
 mod laws;
 mod leaving_pool;
+mod lineage;
 mod logs;
 mod members;
 mod moves;

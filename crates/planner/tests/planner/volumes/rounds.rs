@@ -39,9 +39,7 @@ fn idle_round_renews_only_a_copy_that_exists() {
     rig.wait(10 * SECOND);
     rig.edit_disk(rig.number(first.node), |disk| disk.clear());
     let round = rig.operation("pg");
-    let (pauses, age, warnings) = Default::default();
-    let idle =
-        PhaseResult { phase: round.phase, pauses, age, snapshots: vec![first.snapshot], warnings };
+    let idle = PhaseResult { snapshots: vec![first.snapshot], ..PhaseResult::of(round.phase) };
     rig.fail_and_retry(&JobReport::Done(idle), 5);
 
     assert_has(&rig.error("pg", Standby), "does not have the copy");

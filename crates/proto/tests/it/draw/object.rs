@@ -30,6 +30,7 @@ use swarm_types::problem::Severity;
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::rehearsal::{JobRun, Outcome, Phase, Rehearsal, Success, Trigger, Verdict};
 use swarm_types::route::requests::{RequestWatch, Tally};
+use swarm_types::timeline::Position;
 use swarm_types::verdict::{PastFailure, TaskVerdict};
 use swarm_types::{
     ClockReading, Config, Meta, Network, Object, Principal, Reason, Secret, ServiceKind, TaskState,
@@ -180,13 +181,16 @@ fields! {
         stopping_since, progress, failover_began_as, by_deployer, nodes, reported,
         group, data_revision
     }
-    PhaseResult { phase, pauses, age, snapshots, warnings }
+    PhaseResult { phase, pauses, age, snapshots, positions, warnings }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
-    BackupRecord { snapshot, taken_at, is_partial, revision }
-    StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead }
-    OldCopy { generation, name, left_at, reason, lost_writes, replaced_by, cause, revision, rewound_to }
-    Restore { source, owner, old_copy, needs_pool, max_pause, stack }
+    Position { volume, generation, time }
+    BackupRecord { snapshot, taken_at, position, is_partial, revision }
+    StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead, position }
+    OldCopy {
+        generation, name, left_at, reason, lost_writes, replaced_by, cause, revision, rewound_to, continued_from
+    }
+    Restore { source, position, owner, old_copy, needs_pool, max_pause, stack }
     RestoreSource { volume, kind, id, node, taken_at }
     StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
     StackRevision { deployment, number }

@@ -17,7 +17,7 @@ pub const DEPLOYER_SERIES: &str = "deployer";
 /// This long after its last backup, a series counts as part of the present one.
 const SERIES_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// The snapshots that `rules` no longer keep after the backup `new`. `all` is oldest first.
+/// The snapshots that `rules` no longer keep after the backup `new`.
 ///
 /// Only snapshots with the origin and the path of `new` expire. So an empty database never displaces the data
 /// from before a reset, and a dump never displaces a whole backup. Snapshots older than a snapshot of another
@@ -30,9 +30,15 @@ pub fn expired<'s>(all: &'s [Snapshot], new: &Snapshot, rules: Retention) -> Vec
         let may_displace = new.series != DEPLOYER_SERIES || it.series == DEPLOYER_SERIES;
         may_displace && it.path == new.path
     };
-    let earlier = all.iter().rev().filter(|it| it.time <= new.time);
-    let mut candidates: Vec<&Snapshot> =
-        earlier.take_while(|it| it.origin() == new.origin()).filter(competes).collect();
+    // The rules count calendar periods, so the times order the snapshots here, and not the generations.
+    let mut earlier = Vec::from_iter(all.iter().filter(|it| it.time <= new.time));
+    earlier.sort_by_key(|it| it.time);
+    let mut candidates: Vec<&Snapshot> = earlier
+        .into_iter()
+        .rev()
+        .take_while(|it| it.origin() == new.origin())
+        .filter(competes)
+        .collect();
     // Each series counts alone, so that a faster schedule cannot displace earlier backups.
     let mut series = BTreeMap::<&str, Vec<&Snapshot>>::new();
     for &it in &candidates {
@@ -113,6 +119,15 @@ mod tests {
     fn expired_ids(all: &[Snapshot], rules: Retention) -> String {
         let expired = expired(all, all.last().unwrap(), rules);
         Vec::from_iter(expired.iter().rev().map(|it| it.id.as_str())).join(" ")
+    }
+
+    #[test]
+    fn slow_clock_of_a_later_node_uses_no_day_twice() {
+        let of_generations = [at(0), at(46), at(49), at(47), at(50)];
+
+        let gone = expired(&of_generations, &at(50), Retention { daily: 3, ..NONE });
+
+        assert_eq!(Vec::from_iter(gone.iter().map(|it| it.id.as_str())), ["49", "46"]);
     }
 
     #[test]

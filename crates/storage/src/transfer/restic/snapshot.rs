@@ -156,11 +156,12 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
         })
     });
     let mut snapshots = snapshots.collect::<Option<Vec<_>>>()?;
-    snapshots.sort_by_key(|snapshot| snapshot.time);
+    Snapshot::sort(&mut snapshots);
     Some(snapshots)
 }
 
-/// Finds the snapshot that a user names: `latest` or `None`, a backup id, or a prefix of an id.
+/// Finds the snapshot that a user names: `latest` or `None`, a backup id, or a prefix of an id. `snapshots` is
+/// oldest first.
 ///
 /// A backup that was retried may have several snapshots. Its id selects the newest.
 ///
@@ -169,8 +170,8 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
 /// [`Error::NoSnapshot`] if no snapshot matches, or several ids have the prefix.
 pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s Snapshot, Error> {
     let Some(wanted) = wanted.filter(|wanted| *wanted != "latest") else {
-        let newest = snapshots.iter().max_by_key(|snapshot| snapshot.time);
-        return newest
+        return snapshots
+            .last()
             .ok_or_else(|| Error::no_snapshot("there is no backup", "check the name and address"));
     };
     let no_match =

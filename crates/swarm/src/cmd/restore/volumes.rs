@@ -37,9 +37,10 @@ const RETRY: &str = "repeat this command, or run `swarm volume restore --force -
 const OTHER_ORIGIN: &str = "was reset, replaced or created again";
 
 /// Restores each lost volume on the restored manager, and says why it skips others. `newest` is the
-/// newest backup of the swarm, whose catalog may have more volumes than the restored one.
+/// newest backup of the swarm, whose catalog may have more volumes than the `restored` one.
 pub(super) async fn restore(
     root: &Root,
+    restored: &Snapshot,
     newest: &Snapshot,
     point: &RestorePoint,
     wait: Duration,
@@ -51,7 +52,8 @@ pub(super) async fn restore(
     let written_at = client.cluster().await?.meta.wall_time(point.written_at);
     let written_at = UNIX_EPOCH + Duration::from_nanos(written_at.0.unsigned_abs());
     let mut failed = Vec::new();
-    let listing = list(root, newest, &volumes, &mut failed).await?;
+    let mut listing = list(root, newest, &volumes, &mut failed).await?;
+    listing.owner.clone_from(&restored.cluster);
     let plan = plan_restore(&records, &listing, written_at, client.info().await?.is_drill);
     let find = |name: &str| volumes.iter().find(|it| it.volume.name() == name);
     let is_due =

@@ -116,7 +116,7 @@ impl ForkArgs {
     /// The earlier time or the snapshot to copy; `None` for the current data.
     fn target(&self) -> Option<Target> {
         match &self.at {
-            Some(moment) => Some(Target::At(moment.at(Timestamp::now()))),
+            Some(moment) => Some(moment.target(Timestamp::now())),
             None => self.snapshot.clone().map(Target::Id),
         }
     }

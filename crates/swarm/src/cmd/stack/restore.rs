@@ -73,7 +73,7 @@ pub(super) struct RestoreFlags {
 pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let stack = folder::stack_or_default(args.stack)?;
-    let at = args.at.map(|it| Target::At(it.at(Timestamp::now())));
+    let at = args.at.map(|it| it.target(Timestamp::now()));
     let target = at.or(args.snapshot.map(Target::Id)).context("add --at or --snapshot")?;
     let plan =
         out.during("reading the snapshots", args.flags.plan(&stack, &target, client)).await?;

@@ -212,7 +212,7 @@ impl Restore {
         let mut choice = if let Some(at) = self.at {
             out.during(
                 "reading the snapshots",
-                client.choose_states(&subject, &Target::At(at.at(Timestamp::now())), node),
+                client.choose_states(&subject, &at.target(Timestamp::now()), node),
             )
             .await?
         } else {
@@ -249,17 +249,18 @@ impl Restore {
             short_id(&snapshot.id),
             snapshot.path
         );
+        let state = SavedState::of_backup(name, snapshot);
         if self.snapshot == "latest" && self.new_volume.is_none() {
             let lineage = cluster.volume(name).map(|listed| Lineage::of(&listed.volume));
             ensure!(
-                !lineage.unwrap_or_default().has_abandoned(snapshot.time),
+                !lineage.unwrap_or_default().has_abandoned(state.stamp()),
                 "\"latest\" is in doubt: a restore or failover has taken volume {name} back before its \
                  newest backup; add --at now for the newest state of its present data, or --snapshot {} \
                  for that backup",
-                short_id(&snapshot.id)
+                short_id(&state.id)
             );
         }
-        Ok(SavedState::of_backup(name, snapshot))
+        Ok(state)
     }
 
     async fn backup_node(

@@ -1,12 +1,13 @@
-//! A step of the wall clock moves no deadline.
+//! A step of the wall clock moves no deadline, and brings no abandoned data back.
 
 use std::fs;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use node_test::{Node, Ran, until};
 
 use crate::jobs::restart;
+use crate::payloads::create;
 
 const TWO_HOURS: Duration = Duration::from_secs(2 * 3600);
 
@@ -95,4 +96,64 @@ fn job_times_out_after_its_timeout_despite_steps_and_a_restart() {
         if listed.stdout.contains("timed out") { Ok(()) } else { Err(listed.to_string()) }
     });
     assert!(began.elapsed() >= TIMEOUT, "{:?}", began.elapsed());
+}
+
+/// Sets the clock, and waits until the leader has noticed that.
+fn step_clock(node: &Node, time: SystemTime) {
+    let steps = || node.log().matches("this host's clock was set").count();
+    let before = steps();
+    node.set_clock_to(time);
+    until("the leader has noticed the step", || {
+        if steps() > before { Ok(()) } else { Err(node.log()) }
+    });
+}
+
+fn restores_after_a_restore_at(wrong_time: fn(SystemTime) -> SystemTime) {
+    let node = node_with_clock();
+    let run = |line: &str| node.swarm(&Vec::from_iter(line.split_whitespace()));
+    let repository = tempfile::tempdir().unwrap();
+    create(&node, &["secret", "create", "env", "-"], "RESTIC_PASSWORD=p4ss\n");
+    let flags = ["--network", "host", "--mount", "source=pg,target=/data"];
+    node.serve("db", &flags, &["sleep", "100000"]);
+    let address = repository.path().display();
+    let _ = run(&format!("update --backup-repository {address} --backup-secret env")).ok();
+    let inside = |command: &str| {
+        let _ = node.running("db", 1);
+        node.inside("db.1", command).ok().to_owned()
+    };
+    let save = |rows: &str| {
+        inside(&format!("echo {rows} >/data/table"));
+        let _ = run("volume backup pg").ok();
+        run("volume inspect --format {{.Cluster.LastBackup.Snapshot}} pg").ok().to_owned()
+    };
+    let restored = |flags: &str| {
+        let _ = run(&format!("volume restore --yes {flags} pg")).ok();
+        inside("cat /data/table")
+    };
+    let good = save("good");
+    save("mistake");
+
+    step_clock(&node, wrong_time(SystemTime::now()));
+    assert_eq!(restored(&format!("--snapshot {good}")), "good");
+    assert_eq!(restored("--at now"), "good");
+    step_clock(&node, SystemTime::now());
+
+    let latest = run("volume restore --yes pg");
+    assert!(latest.refusal().contains("in doubt"), "{latest}");
+    assert_eq!(restored("--at now"), "good");
+    save("repaired");
+    inside("rm /data/table");
+    assert_eq!(restored(""), "repaired");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn story_restore_under_a_slow_clock_still_abandons_the_mistake() {
+    restores_after_a_restore_at(|now| now - Duration::from_mins(20));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restore_under_a_fast_clock_still_abandons_the_mistake() {
+    restores_after_a_restore_at(|now| now + Duration::from_mins(20));
 }

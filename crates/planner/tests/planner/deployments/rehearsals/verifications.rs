@@ -41,6 +41,7 @@ impl Rig {
     fn record_backup(&mut self, name: &str, edit: impl FnOnce(&mut BackupRecord)) {
         let Volume { id, mut activity, .. } = self.tracked(name);
         let mut backup = BackupRecord {
+            position: None,
             snapshot: format!("{name}-backup"),
             taken_at: self.world.clock().wall(),
             is_partial: false,
@@ -84,9 +85,8 @@ impl Rig {
     fn finish_backup(&mut self) {
         for _ in 0..5 {
             let Some(backup) = self.tracked("s_data").operation().cloned() else { return };
-            let (pauses, age, warnings) = Default::default();
             let snapshots = vec!["a".to_owned(), "b".to_owned()];
-            let result = PhaseResult { phase: backup.phase, pauses, age, snapshots, warnings };
+            let result = PhaseResult { snapshots, ..PhaseResult::of(backup.phase) };
             let done = JobReport::Done(result);
             let view = self.world.view();
             let clock = self.world.clock();

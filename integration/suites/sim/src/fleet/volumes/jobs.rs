@@ -7,7 +7,8 @@ use swarm_proto::v1;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault};
 use swarm_types::object::volume_job::{ObsoleteCopy, VolumeJob};
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
-use swarm_types::{Change, ClockReading, OperationId, Volume};
+use swarm_types::timeline::Position;
+use swarm_types::{Change, ClockReading, OperationId, Timestamp, Volume};
 
 use super::Writes;
 use super::points::Part;
@@ -32,8 +33,8 @@ pub(super) enum Stage {
     Precopied,
     /// A restore point, or a backup on several nodes.
     Saving(Part),
-    /// The receiver must report its new copies, which show these snapshots.
-    Sent(OperationPhase, Vec<String>),
+    /// The receiver must report its new copies before this report is sent.
+    Sent(JobReport),
     /// The report is repeated until the managers have committed it.
     Reporting(JobReport),
     Ended,
@@ -117,7 +118,7 @@ impl Fleet {
             }
             (Stage::Starting, Move | Convert, Copying) => {
                 self.sources(agent, job)?;
-                done(Copying, Vec::new())
+                done(Copying)
             }
             (Stage::Starting | Stage::Precopied, Move | Convert, Finishing) => {
                 if job.volumes.iter().any(|volume| self.agents[agent].uses(volume.name())) {
@@ -134,33 +135,35 @@ impl Fleet {
             (Stage::Saving(part), ..) => self.advance_point(agent, job, part)?,
             (Stage::Starting, Backup, _) => {
                 let sources = job.volumes.iter().zip(self.sources(agent, job)?);
-                let now = self.cluster.now;
+                let now = self.ledger.clock(agent);
                 let repository = &mut self.ledger.repository;
                 let ids =
                     sources.map(|(it, writes)| repository.save(it, job.id, writes, now)).collect();
                 repository.rehearse_restore(&self.cluster.view());
-                done(Copying, ids)
+                Stage::Reporting(saved(job, Copying, ids, now))
             }
             (Stage::Starting, Restore, _) => {
+                let mut result = PhaseResult::of(Copying);
                 for volume in &job.volumes {
-                    let writes = self.read_source(agent, volume)?;
+                    let (writes, position) = self.read_source(agent, volume)?;
+                    result.positions.extend(position);
                     let restore = volume.operation().unwrap().restore.as_ref().unwrap();
                     self.publish(agent, volume, writes, restore.needs_pool);
                 }
-                done(Copying, Vec::new())
+                Stage::Reporting(JobReport::Done(result))
             }
-            (Stage::Starting, Failover, _) => done(Copying, Vec::new()),
+            (Stage::Starting, Failover, _) => done(Copying),
             // Without the agent's own checks: the ledger notices if the managers name a needed copy.
             (Stage::Starting, Cleanup, _) => {
                 let copies = &mut self.agents[agent].disk.copies;
                 copies.retain(|_, copy| copy.mark.id.as_str() != operation.copy);
-                done(Copying, Vec::new())
+                done(Copying)
             }
             // Checks of repositories are due only after a week.
             (Stage::Starting, kind, _) => panic!("a {} is not simulated", kind.as_str()),
-            (Stage::Sent(phase, snapshots), ..) => match self.receiver(agent, job) {
-                Some(it) if self.agents[it].disk.is_reported() => done(phase, snapshots),
-                _ => Stage::Sent(phase, snapshots),
+            (Stage::Sent(report), ..) => match self.receiver(agent, job) {
+                Some(it) if self.agents[it].disk.is_reported() => Stage::Reporting(report),
+                _ => Stage::Sent(report),
             },
             (Stage::Reporting(report), kind, _) => match report {
                 _ if !self.report_job(agent, job.id, &report) => Stage::Reporting(report),
@@ -211,6 +214,7 @@ impl Fleet {
         let (snapshots, pooled): (Vec<_>, Vec<_>) =
             copies.map(|it| (it.snapshot(), it.is_pooled)).unzip();
         let kind = job.volumes[0].operation().unwrap().kind;
+        let report = saved(job, phase, snapshots.clone(), self.ledger.clock(agent));
         if kind == OperationKind::Standby {
             assert!(!pooled.contains(&false), "a round has a plain volume: {job:?}");
             let published = &self.agents[receiver].disk.copies;
@@ -222,14 +226,14 @@ impl Fleet {
                 standby.is_some_and(|it| Some(it.node) == job.peer && it.snapshot == *snapshot)
             });
             if is_idle {
-                return Ok(done(phase, snapshots));
+                return Ok(Stage::Reporting(report));
             }
         }
         for ((volume, writes), is_pooled) in job.volumes.iter().zip(sources).zip(pooled) {
             let is_pooled = if kind == OperationKind::Convert { !is_pooled } else { is_pooled };
             self.publish(receiver, volume, writes, is_pooled);
         }
-        Ok(Stage::Sent(phase, snapshots))
+        Ok(Stage::Sent(report))
     }
 
     fn publish(&mut self, agent: usize, volume: &Volume, writes: Writes, is_pooled: bool) {
@@ -272,11 +276,17 @@ impl Fleet {
     }
 }
 
-pub(super) fn done(phase: OperationPhase, snapshots: Vec<String>) -> Stage {
-    Stage::Reporting(success(phase, snapshots))
+fn done(phase: OperationPhase) -> Stage {
+    Stage::Reporting(JobReport::Done(PhaseResult::of(phase)))
 }
 
-pub(super) fn success(phase: OperationPhase, snapshots: Vec<String>) -> JobReport {
-    let (pauses, age, warnings) = Default::default();
-    JobReport::Done(PhaseResult { phase, pauses, age, snapshots, warnings })
+/// The report on snapshots of the job's volumes, which were taken at that time of their node.
+pub(super) fn saved(
+    job: &VolumeJob,
+    phase: OperationPhase,
+    snapshots: Vec<String>,
+    time: Timestamp,
+) -> JobReport {
+    let positions: Vec<Position> = job.volumes.iter().map(|it| it.position_at(time)).collect();
+    JobReport::Done(PhaseResult { snapshots, positions, ..PhaseResult::of(phase) })
 }

@@ -1,10 +1,11 @@
 //! All writes to volumes, and the invariants that follow from them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
-use swarm_types::{CopyId, TaskId, Volume, VolumeId};
+use swarm_types::{CopyId, TaskId, Timestamp, Volume, VolumeId};
 
 use super::points::Freezes;
 use super::repository::Repository;
@@ -41,6 +42,12 @@ impl Ledger {
         copy.writes.iter().rev().map(|write| self.authors[*write])
     }
 
+    /// The wall clock of a node. It counts writes, and is hours away from every other clock.
+    pub(super) fn clock(&self, agent: usize) -> Timestamp {
+        let offset = Duration::from_hours(u64::try_from(agent + 1).unwrap());
+        Timestamp(i64::try_from(self.authors.len()).unwrap()).after(offset)
+    }
+
     pub(super) fn note_published(&mut self, name: &str, writes: &Writes) {
         self.published.insert(name.to_owned(), writes.clone());
     }
@@ -51,8 +58,9 @@ impl Ledger {
             let is_switched = after.volume(&old.id).unwrap().generation != old.generation;
             let switch = old.operation().filter(|it| is_switched && !it.kind.has_last_pass());
             let Some(operation) = switch else { continue };
-            let replaced =
-                self.acknowledged.insert(old.id, self.published[&operation.copy].clone());
+            let writes = &self.published[&operation.copy];
+            self.repository.note_rewind(old, operation, writes.clone());
+            let replaced = self.acknowledged.insert(old.id, writes.clone());
             self.moments.note_switch(before, after, old, replaced.unwrap_or_default());
             let lost = before.tasks_mounting(old.name()).filter(|task| before.is_lost(task));
             self.given_up.extend(lost.filter(|_| operation.force).map(|task| task.id));

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use swarm_planner::{OperationRequest, start_operation};
+use swarm_planner::{JobReport, OperationRequest, start_operation};
 use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::labels::Kind;
 use swarm_types::object::volume_job::VolumeJob;
-use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::object::volume_operation::OperationPhase::{self, Copying, Freezing, Preparing};
+use swarm_types::object::volume_operation::{OperationKind, PhaseResult};
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::HISTORY_LABEL;
-use swarm_types::{Change, OperationId, Task, Volume};
+use swarm_types::{Change, OperationId, Task, Timestamp, Volume};
 
 use super::Writes;
-use super::jobs::{Stage, done, success};
+use super::jobs::{Stage, saved};
 use crate::Fleet;
 
 /// The steps in which each node of an operation had its tasks frozen.
@@ -33,6 +33,7 @@ pub(super) struct Part {
 #[derive(Clone)]
 struct Taken {
     step: u64,
+    time: Timestamp,
     writes: Vec<Writes>,
     /// A task of the release was already running.
     is_late: bool,
@@ -85,18 +86,19 @@ impl Fleet {
                 "{job:?} has not waited for its node"
             );
             let is_late = job.volumes.iter().any(|it| self.has_release_started(it));
+            let time = self.ledger.clock(agent);
             part.taken =
-                Some(Taken { step: self.ticks, writes: self.sources(agent, job)?, is_late });
+                Some(Taken { step: self.ticks, time, writes: self.sources(agent, job)?, is_late });
         }
         if phase != Copying {
             if part.reported != Some(phase)
-                && self.report_job(agent, job.id, &success(phase, Vec::new()))
+                && self.report_job(agent, job.id, &JobReport::Done(PhaseResult::of(phase)))
             {
                 part.reported = Some(phase);
             }
             return Ok(Stage::Saving(part));
         }
-        let Taken { step, writes, is_late } = part.taken.unwrap();
+        let Taken { step, time, writes, is_late } = part.taken.unwrap();
         assert!(
             is_backup || !operation.is_scheduled || !is_late,
             "the release has not waited for {job:?}"
@@ -109,10 +111,9 @@ impl Fleet {
             );
             others.push(step..=self.ticks);
         }
-        let saved = job.volumes.iter().zip(writes).filter(|_| is_backup);
-        let now = self.cluster.now;
-        let ids = saved.map(|(it, writes)| self.ledger.repository.save(it, job.id, writes, now));
-        Ok(done(Copying, ids.collect()))
+        let copies = job.volumes.iter().zip(writes).filter(|_| is_backup);
+        let ids = copies.map(|(it, writes)| self.ledger.repository.save(it, job.id, writes, time));
+        Ok(Stage::Reporting(saved(job, Copying, ids.collect(), time)))
     }
 
     fn has_release_started(&self, volume: &Volume) -> bool {

@@ -7,7 +7,9 @@ use swarm_planner::{
 };
 use swarm_state::Snapshot;
 use swarm_types::backup_snapshot::BackupSnapshot;
-use swarm_types::{ClusterTime, OperationId, Timestamp, Volume, VolumeId};
+use swarm_types::object::volume_operation::{Operation, OperationKind};
+use swarm_types::timeline::Position;
+use swarm_types::{OperationId, Timestamp, Volume, VolumeId};
 
 use super::Writes;
 
@@ -15,6 +17,7 @@ use super::Writes;
 #[derive(Default)]
 pub(crate) struct Repository {
     saved: Vec<Saved>,
+    rewinds: Vec<Rewind>,
     /// The state at the previous rehearsal, which stands for an outdated backup of the cluster.
     earlier_state: Option<Snapshot>,
 }
@@ -28,19 +31,16 @@ struct Saved {
     listed: BackupSnapshot,
 }
 
-impl Saved {
-    /// Whether a restore or failover has taken the volume back to a time before this backup. `None` after
-    /// several: a later one may undo an earlier one, and with wrong clocks their times don't show that.
-    fn is_abandoned(&self, volume: &Volume) -> Option<bool> {
-        let saved_at = Timestamp(0).after(self.listed.time.duration_since(UNIX_EPOCH).unwrap());
-        let since =
-            volume.activity.old_copies.iter().filter(|it| it.generation >= self.listed.generation);
-        match Vec::from_iter(since.filter_map(|it| it.rewound_to))[..] {
-            [] => Some(false),
-            [to] => Some(to < saved_at),
-            _ => None,
-        }
-    }
+/// The truth about a restore or a failover.
+struct Rewind {
+    volume: VolumeId,
+    /// The generation that it ended.
+    ended: u64,
+    /// The content that the volume continued with.
+    writes: Writes,
+    is_failover: bool,
+    /// The snapshot that it restored.
+    snapshot: Option<String>,
 }
 
 impl Repository {
@@ -50,7 +50,7 @@ impl Repository {
         volume: &Volume,
         backup: OperationId,
         writes: Writes,
-        now: ClusterTime,
+        now: Timestamp,
     ) -> String {
         let id = self.saved.len().to_string();
         let listed = BackupSnapshot {
@@ -68,8 +68,41 @@ impl Repository {
         id
     }
 
-    pub(super) fn writes(&self, id: &str) -> Writes {
-        self.saved[id.parse::<usize>().unwrap()].writes.clone()
+    pub(super) fn read(&self, id: &str) -> (Writes, Option<Position>) {
+        let saved = &self.saved[id.parse::<usize>().unwrap()];
+        (saved.writes.clone(), saved.listed.stamp("").position)
+    }
+
+    /// The operation has ended the volume's generation, and continues with those writes.
+    pub(super) fn note_rewind(&mut self, volume: &Volume, operation: &Operation, writes: Writes) {
+        self.rewinds.push(Rewind {
+            volume: volume.id,
+            ended: volume.generation,
+            writes,
+            is_failover: operation.kind == OperationKind::Failover,
+            snapshot: operation.backup_source().map(|it| it.id.clone()),
+        });
+    }
+
+    /// Whether the backup has writes that the volume has given up. `None` if it has none, but need not be of the
+    /// copies that the volume descends from. It may then be restored or skipped.
+    fn is_abandoned(&self, saved: &Saved, volume: &Volume) -> Option<bool> {
+        let generations = saved.listed.generation..volume.generation;
+        let since = self
+            .rewinds
+            .iter()
+            .filter(|it| it.volume == volume.id && generations.contains(&it.ended));
+        let mut is_abandoned = Some(false);
+        for rewind in since {
+            let is_restored = rewind.snapshot.as_ref() == Some(&saved.listed.id);
+            let precedes_standby = rewind.is_failover && rewind.writes != saved.writes;
+            is_abandoned = if rewind.writes.starts_with(&saved.writes) {
+                (is_restored || precedes_standby && is_abandoned == Some(false)).then_some(false)
+            } else {
+                Some(true)
+            };
+        }
+        is_abandoned
     }
 
     /// Plans the restore of a cluster that is lost now, from its current state and from an outdated one.
@@ -92,21 +125,12 @@ impl Repository {
         let mut listing = RepositoryListing::default();
         for name in view.volumes().map(|it| it.name()).chain(["removed"]) {
             let own = self.saved.iter().filter(|it| it.name == name).map(|it| &it.listed);
-            listing.snapshots.insert(name.to_owned(), own.chain([&foreign]).cloned().collect());
+            let mut snapshots = Vec::from_iter(own.chain([&foreign]).cloned());
+            BackupSnapshot::sort(&mut snapshots);
+            listing.snapshots.insert(name.to_owned(), snapshots);
         }
         listing.catalog.extend(view.volumes().map(|it| (it.name().to_owned(), it.id.to_string())));
         listing
-    }
-
-    /// Whether a wrong clock has put a backup on the wrong side of a restore or failover.
-    fn has_misleading_time(&self, volume: &Volume) -> bool {
-        let mut rewinds = volume.activity.old_copies.iter().filter(|it| it.rewound_to.is_some());
-        rewinds.any(|old| {
-            self.saved.iter().filter(|it| it.volume == volume.id).any(|it| {
-                (it.listed.generation > old.generation)
-                    != (it.listed.time > system_time(old.left_at))
-            })
-        })
     }
 
     /// Each saved volume gets its own data, or a reason. Volumes of one service come from one backup, and
@@ -118,7 +142,7 @@ impl Repository {
             services: &it.services,
             is_standby_usable: false,
         }));
-        let plan = plan_restore(&records, listing, system_time(state.at()), false);
+        let plan = plan_restore(&records, listing, system_time(state.at().latest_wall()), false);
         let chosen = |name: &str| match plan.iter().find(|it| it.name == name)?.source {
             RestoreSource::Snapshot(it) | RestoreSource::OneOfSeveralOrigins(it) => {
                 let index: usize = it.id.parse().unwrap_or_else(|_| panic!("{name} gets {it:?}"));
@@ -131,9 +155,10 @@ impl Repository {
             let source = plan.iter().find(|it| it.name == name).map(|it| it.source);
             let record = records.iter().find(|it| it.volume.name() == name);
             let is_abandoned =
-                |it: &Saved| record.map_or(Some(false), |own| it.is_abandoned(own.volume));
+                |it: &Saved| record.map_or(Some(false), |own| self.is_abandoned(it, own.volume));
             let newest_kept = (self.saved.iter())
-                .rfind(|it| it.volume.as_str() == id && is_abandoned(it) == Some(false));
+                .filter(|it| it.volume.as_str() == id && is_abandoned(it) == Some(false))
+                .max_by_key(|it| it.listed.generation);
             let shares_service = |other: &&RecordedVolume<'_>| {
                 other.volume.name() != name
                     && record.is_some_and(|own| {
@@ -152,10 +177,6 @@ impl Repository {
                             own.any(|it| it.listed.lineage != record.volume.activity.lineage)
                         })
                     }
-                    Some(RestoreSource::MaybeAbandoned) => {
-                        let mut group = neighbors.iter().copied().chain(record);
-                        group.any(|it| self.has_misleading_time(it.volume))
-                    }
                     Some(RestoreSource::Abandoned) => newest.is_some() && newest_kept.is_none(),
                     Some(_) => false,
                 };
@@ -164,7 +185,7 @@ impl Repository {
             };
             assert_eq!(own.volume.as_str(), id, "{name} gets the data of another volume");
             assert_ne!(is_abandoned(own), Some(true), "{name} gets abandoned data");
-            let is_newest = newest_kept.is_none_or(|it| it.writes == own.writes);
+            let is_newest = newest_kept.is_none_or(|it| own.writes.starts_with(&it.writes));
             assert!(is_newest || !neighbors.is_empty(), "{name} gets outdated data");
             for other in neighbors.iter().filter_map(|it| chosen(it.volume.name())) {
                 assert_eq!(
@@ -178,6 +199,6 @@ impl Repository {
     }
 }
 
-fn system_time(time: ClusterTime) -> SystemTime {
+fn system_time(time: Timestamp) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(time.0.unsigned_abs())
 }

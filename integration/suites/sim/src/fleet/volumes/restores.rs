@@ -14,6 +14,7 @@ use swarm_types::fault::{JobFault, OperationFault};
 use swarm_types::history::{RestoreSource, SourceKind, StackRevision};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_restore::StackRestore;
+use swarm_types::timeline::Position;
 use swarm_types::{ClusterTime, OperationId, Principal, Volume};
 
 use super::Writes;
@@ -26,6 +27,8 @@ pub(super) struct Moments {
     replaced: Option<Moment>,
     /// The writes that were acknowledged when a restore replaced a volume, by its id and the volume's name.
     set_aside: BTreeMap<[String; 2], Writes>,
+    /// The position of each marked and each replaced state, by the same key.
+    positions: BTreeMap<[String; 2], Position>,
 }
 
 #[derive(Clone)]
@@ -86,7 +89,9 @@ impl Moments {
             let is_reachable = node.is_some_and(|it| it.status.state == NodeState::Ready);
             assert!(!(is_reachable && task.may_run()), "{task:?} runs during the switch");
         }
-        self.set_aside.insert([id.to_string(), old.name().to_owned()], writes);
+        let key = key(&source(old, id));
+        self.positions.insert(key.clone(), Position::end_of(old.id, old.generation));
+        self.set_aside.insert(key, writes);
         self.replaced = Some(Moment::of(before, &restore.name, after.at(), sources));
     }
 }
@@ -97,10 +102,13 @@ impl Fleet {
         let view = self.cluster.view();
         let id = self.cluster.ids.draw();
         let sources = view.volumes().filter_map(|volume| {
-            let disk = &mut self.agents.iter_mut().find(|it| Some(it.node) == volume.node)?.disk;
+            let agent = self.agents.iter().position(|it| Some(it.node) == volume.node)?;
+            let disk = &mut self.agents[agent].disk;
             let writes = disk.accepted(volume.name(), &volume.required_copy()?)?.writes.clone();
             let source = source(volume, id);
             disk.history.insert(key(&source), writes);
+            let position = volume.position_at(self.ledger.clock(agent));
+            self.ledger.moments.positions.insert(key(&source), position);
             Some(source)
         });
         let sources = sources.collect();
@@ -127,17 +135,17 @@ impl Fleet {
         Ok(())
     }
 
-    /// The content of a restore's source. An undo finds every write that its restore has set aside.
+    /// The content and the position of a restore's source. An undo finds every write that its restore has set aside.
     pub(super) fn read_source(
         &mut self,
         agent: usize,
         volume: &Volume,
-    ) -> Result<Writes, OperationFault> {
+    ) -> Result<(Writes, Option<Position>), OperationFault> {
         let restore = volume.operation().unwrap().restore.as_ref().unwrap();
         let source = &restore.source;
         if source.kind == SourceKind::Backup {
             self.ledger.repository.rehearse_restore(&self.cluster.view());
-            return Ok(self.ledger.repository.writes(&source.id));
+            return Ok(self.ledger.repository.read(&source.id));
         }
         let disk = &self.agents[agent].disk;
         let old = disk.copies.values().find(|it| Some(it.mark.id) == restore.old_copy);
@@ -146,7 +154,8 @@ impl Fleet {
             let is_kept = found.map_or(disk.was_wiped, |it| it.starts_with(writes));
             assert!(is_kept, "the state that {source:?} names has lost writes: {volume:?}");
         }
+        let position = self.ledger.moments.positions.get(&key(source)).copied();
         let [snapshot, volume] = key(source);
-        found.cloned().ok_or_else(|| JobFault::NoSnapshot { snapshot, volume }.into())
+        Ok((found.cloned().ok_or(JobFault::NoSnapshot { snapshot, volume })?, position))
     }
 }
