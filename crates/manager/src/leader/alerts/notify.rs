@@ -95,8 +95,11 @@ impl Streak {
 
     /// Until when the problem counts as present, because it is expected to return.
     fn held_until(&self) -> Duration {
+        // Two episodes suffice if the first had its own message, and the second followed soon.
+        let has_returned = self.lasted_before >= GROUP_WAIT && self.longest_gap <= GROUP_INTERVAL;
+        let is_flapping = self.episodes >= FLAP_EPISODES || has_returned;
         // After a long episode, it is no longer flapping.
-        if self.episodes == 1 || self.lasted >= FLAP_MEMORY {
+        if !is_flapping || self.lasted >= FLAP_MEMORY {
             return self.seen_at;
         }
         self.seen_at + (2 * self.longest_gap).max(GROUP_INTERVAL) - GROUP_WAIT

@@ -154,6 +154,17 @@ fn problem_that_returns_after_its_end_is_sent_only_once_more() {
 }
 
 #[test]
+fn second_outage_ends_promptly_after_a_blip_or_after_some_minutes() {
+    Replay { overtime: 7200, ..Replay::default() }.check(&[
+        (&[("a", 0..20), ("a", 200..290)], &["260 FAULT: a", "345 RESOLVED: a"]),
+        (
+            &[("a", 0..90), ("a", 500..590)],
+            &["60 FAULT: a", "145 RESOLVED: a", "560 FAULT: a", "645 RESOLVED: a"],
+        ),
+    ]);
+}
+
+#[test]
 fn fault_that_alternates_with_its_warning_is_sent_once() {
     let warnings = (0..8).map(|round| ("a?", 110 * round + 45..110 * (round + 1)));
     let listed = Vec::from_iter(cycles("a", 45, 110).into_iter().chain(warnings));
