@@ -6,10 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use swarm_disk::Space;
-use swarm_storage::pool::{Error, Pool, Want, subvolume};
+use swarm_storage::pool::{Error, Pool, Want, host_share, subvolume};
 use testkit::Wait;
 
-use crate::pool::rig::{MIB, Rig, fill, sh};
+use crate::pool::rig::{MIB, RESERVE, Rig, fill, sh};
 
 const SLOW: Wait = Wait::at_most(Duration::from_secs(180)).every(Duration::from_millis(100));
 
@@ -108,7 +108,8 @@ fn chunks_move_only_for_an_admin_or_a_short_host() {
 
         println!("{moves} moves, from {} to {} MiB", before / MIB, rig.file_size() / MIB);
         assert!(moves > 0 && rig.file_size() < before - 150 * MIB);
-        assert!(rig.disk_free() > 200 * MIB, "the host lacks its share");
+        let disk = Space::of(&rig.disk).unwrap().unwrap();
+        assert!(disk.free >= host_share(disk, RESERVE), "the host lacks its share: {disk:?}");
         rig.assert_intact(&volume);
     }
 }
