@@ -257,6 +257,14 @@ fn backup_that_a_restore_has_abandoned_is_skipped() {
 }
 
 #[test]
+fn abandoned_second_attempt_of_a_backup_is_skipped() {
+    let (pg, mut listing) = rewound(&[(1, 1), (3, 1)], &mut IdSource::seeded(1));
+    listing.snapshots.values_mut().flatten().for_each(|it| it.backup = "same".to_owned());
+
+    assert_eq!(plan(&[record(&pg, &[])], &listing, false), "1");
+}
+
+#[test]
 fn generations_of_the_own_cluster_overrule_a_wrong_clock() {
     for (backups, expected) in [
         (&[(1, 1), (4, 2)][..], "4"),

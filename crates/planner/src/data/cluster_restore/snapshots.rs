@@ -197,8 +197,10 @@ impl<'a> Candidate<'a, '_> {
             .iter()
             .filter(|other| group.contains(other.name) && other.is_restorable())
             .collect();
-        let mut whole = self.own.iter().rev().copied().filter(|snapshot| snapshot.path.is_none());
-        whole.find(|snapshot| members.iter().all(|member| member.is_in_backup(&snapshot.backup)))
+        // A backup that was tried again may have several snapshots, of which only the later ones are abandoned.
+        let is_usable = |it: &&BackupSnapshot| it.path.is_none() && !self.has_abandoned(it);
+        let mut usable = self.own.iter().rev().copied().filter(is_usable);
+        usable.find(|snapshot| members.iter().all(|member| member.is_in_backup(&snapshot.backup)))
     }
 
     /// Whether that backup has a snapshot of this volume that is not abandoned.
