@@ -209,6 +209,33 @@ fn fourth_move_removes_oldest_source() {
     assert_eq!(fleet.volume("v1").activity.moved_from.len(), 3);
 }
 
+/// A restore compared the clocks of the leader and the nodes, and took abandoned backups for the newest.
+#[test]
+fn no_abandoned_backup_is_chosen_after_many_restores_on_different_nodes() {
+    let mut fleet = Fleet::without_faults("seed 0 managers 1 nodes 3 steps 0 volumes");
+    fleet.create_with_volumes(&["v1"]);
+    let settle = |fleet: &mut Fleet| {
+        fleet.run_until(|fleet| fleet.volume("v1").operation().is_none());
+        let writer = fleet.await_task(|task| task.wanted() && runs(task));
+        (0..5).for_each(|_| fleet.step());
+        fleet.agent_of(&writer)
+    };
+    fleet.await_task(runs);
+
+    // Each round adds a backup. The restores go back, return to abandoned backups, and stay.
+    for (round, number) in [0, 0, 1, 3, 2, 0, 6, 4, 5, 1, 9, 7].into_iter().enumerate() {
+        let home = settle(&mut fleet);
+        let before = fleet.volume("v1");
+        fleet.operate(OperationKind::Backup, &before, home);
+        fleet.run_until(|it| it.volume("v1").activity.last_backup != before.activity.last_backup);
+        settle(&mut fleet);
+        fleet.restore(&fleet.volume("v1"), round % 3, number);
+        fleet.run_until(|fleet| fleet.volume("v1").generation > before.generation);
+    }
+
+    fleet.heal();
+}
+
 /// The rollback gave `db` its old image and the volume that `pg` had changed, so `db` stayed down.
 #[test]
 fn rollback_keeps_reused_name_off_its_successors_volume() {

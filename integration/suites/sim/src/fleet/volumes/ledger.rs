@@ -54,6 +54,7 @@ impl Ledger {
 
     /// Follows an entry. Only a restore and a failover may give up writes.
     pub(crate) fn note(&mut self, before: &Snapshot, after: &Snapshot) {
+        let mut has_rewound = false;
         for old in before.volumes() {
             let is_switched = after.volume(&old.id).unwrap().generation != old.generation;
             let switch = old.operation().filter(|it| is_switched && !it.kind.has_last_pass());
@@ -64,6 +65,10 @@ impl Ledger {
             self.moments.note_switch(before, after, old, replaced.unwrap_or_default());
             let lost = before.tasks_mounting(old.name()).filter(|task| before.is_lost(task));
             self.given_up.extend(lost.filter(|_| operation.force).map(|task| task.id));
+            has_rewound = true;
+        }
+        if has_rewound {
+            self.repository.rehearse_restore(after);
         }
     }
 

@@ -65,7 +65,7 @@ impl Fleet {
 
     /// A user may ask for something, and a node may lose its jobs or its disk.
     pub(super) fn use_volumes(&mut self) {
-        use OperationKind::{Backup, Failover, Move, Restore};
+        use OperationKind::{Backup, Failover, Move};
         let view = self.cluster.view();
         let volumes: Vec<&Volume> = view.volumes().map(AsRef::as_ref).collect();
         if !self.faults {
@@ -81,7 +81,9 @@ impl Fleet {
             0..=17 if self.has_operator => {}
             0..=5 => self.operate(Move, volume, agent),
             6..=7 => self.operate(Backup, volume, agent),
-            8..=9 if volume.activity.last_backup.is_some() => self.operate(Restore, volume, agent),
+            8..=9 if volume.activity.last_backup.is_some() => {
+                self.restore(volume, agent, self.ticks)
+            }
             10..=13 => self.operate(Failover, volume, agent),
             14..=15 => self.ask_for(cancel_operation(&view, volume, self.cluster.now)),
             16..=17 => self.keep_standby(volume),
@@ -124,12 +126,28 @@ impl Fleet {
     }
 
     pub(super) fn operate(&mut self, kind: OperationKind, volume: &Volume, target: usize) {
+        let last = volume.activity.last_backup.as_ref().map(|it| it.snapshot.clone());
+        self.operate_with(kind, volume, target, last);
+    }
+
+    /// Restores the volume's backup with that number, counted in a circle. It may be an abandoned one.
+    pub(super) fn restore(&mut self, volume: &Volume, target: usize, number: u64) {
+        let all = self.ledger.repository.snapshots_of(volume);
+        let index = usize::try_from(number).unwrap() % all.len();
+        self.operate_with(OperationKind::Restore, volume, target, Some(all[index].clone()));
+    }
+
+    fn operate_with(
+        &mut self,
+        kind: OperationKind,
+        volume: &Volume,
+        target: usize,
+        snapshot: Option<String>,
+    ) {
         let mut request = OperationRequest::new(self.cluster.ids.draw(), kind, volume.name());
         request.node = Some(self.agents[target].node);
         request.force = self.dice.roll(2) == 0;
-        if let Some(backup) = &volume.activity.last_backup {
-            request.source = Some(RestoreSource::backup(volume.name(), &backup.snapshot));
-        }
+        request.source = snapshot.map(|id| RestoreSource::backup(volume.name(), &id));
         let view = self.cluster.view();
         let now = self.cluster.now;
         let decision = start_operation(&view, &request, &mut self.cluster.ids, now);

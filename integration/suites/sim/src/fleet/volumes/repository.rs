@@ -68,6 +68,15 @@ impl Repository {
         id
     }
 
+    /// The ids of the volume's snapshots, oldest first.
+    pub(super) fn snapshots_of(&self, volume: &Volume) -> Vec<String> {
+        self.saved
+            .iter()
+            .filter(|it| it.volume == volume.id)
+            .map(|it| it.listed.id.clone())
+            .collect()
+    }
+
     pub(super) fn read(&self, id: &str) -> (Writes, Option<Position>) {
         let saved = &self.saved[id.parse::<usize>().unwrap()];
         (saved.writes.clone(), saved.listed.stamp("").position)
