@@ -165,6 +165,14 @@ fn second_outage_ends_promptly_after_a_blip_or_after_some_minutes() {
 }
 
 #[test]
+fn outages_with_long_gaps_stop_alerting_at_the_third() {
+    let apart = ["60 FAULT: a", "145 RESOLVED: a", "560 FAULT: a", "645 RESOLVED: a"];
+    let expected = [&apart[..], &["1000 FAULT: a", "4415 RESOLVED: a"]].concat();
+
+    Replay { overtime: 7200, ..Replay::default() }.check(&[(&cycles("a", 90, 500), &expected)]);
+}
+
+#[test]
 fn fault_that_alternates_with_its_warning_is_sent_once() {
     let warnings = (0..8).map(|round| ("a?", 110 * round + 45..110 * (round + 1)));
     let listed = Vec::from_iter(cycles("a", 45, 110).into_iter().chain(warnings));
