@@ -14,7 +14,7 @@ use swarm_types::names::{has_better_claim, has_stack_prefix};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_names::{
-    PLACEHOLDER, SLOT, derived_prefix, folder_copy_prefix, original, overlap,
+    PLACEHOLDER, SLOT, derived_prefix, folder_volume_prefix, original, overlap,
 };
 use swarm_types::{Object, ObjectId, Principal, Role, Volume, VolumeId};
 
@@ -248,13 +248,21 @@ impl<'a> Ownership<'a> {
     ) -> Result<(), Denied> {
         self.check_unreserved(source)?;
         let prefix = source.split(PLACEHOLDER).next().unwrap_or_default().trim_end();
+        // The old copies of a host folder outlive its volume, and its volume may have passed to another stack.
+        if prefix.starts_with(&folder_volume_prefix(stack)) && self.state.fork_of(stack).is_none()
+            || tracked_volume(self.state, source).is_some_and(|it| it.folder.is_some())
+        {
+            return Err(self
+                .caller
+                .deny(format!("use volume {source}, which is a host folder"), ADMIN));
+        }
         for volume in self.state.volumes_with_prefix(prefix).filter(|it| overlap(source, it.name()))
         {
             check_owner(self.caller, "volume", volume.name(), &volume.stack)?;
             check_source(self.caller, volume.annotations.fork_source())?;
             // Only admins can read the original, because its service has host access.
             if volume.annotations.fields.fork.is_some()
-                && volume.name().starts_with(&folder_copy_prefix(&volume.stack))
+                && volume.name().starts_with(&folder_volume_prefix(&volume.stack))
             {
                 let action = format!("use volume {}, a copy of a host folder", volume.name());
                 return Err(self.caller.deny(action, ADMIN));

@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use swarm_proto::v1;
 use swarm_runtime::{Auth, Error, Runtime};
 use swarm_types::text::with_causes;
@@ -76,7 +77,8 @@ impl SpareImages {
         if runtime.image(image).await?.is_none() && !self.attempts().may_fit(image, room) {
             return Err(Failure::NoRoom);
         }
-        let result = self.download(&runtime, wanted).await;
+        // The box keeps the type of the session's future within the compiler's recursion limit.
+        let result = self.download(&runtime, wanted).boxed().await;
         match &result {
             Ok(()) => info!(image, "keeps a spare copy"),
             Err(Failure::NoRoom) => {

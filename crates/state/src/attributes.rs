@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::iter;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use swarm_types::object::folder::FolderUse;
+use swarm_types::object::folder::{FolderUse, HostFolder};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::{CertificateId, ClusterId, Node, NodeId, ObjectId, Service, Task, Volume};
 
@@ -33,8 +34,12 @@ pub(crate) enum Attribute {
     SourcePrefix(String),
     /// A service belongs to this stack, or to none if the name is empty.
     InStack(String),
-    /// A service of this stack mounts host folders under the rules of `swarm up`.
+    /// A service of this stack mounts host folders that can keep it on one node.
     FoldersIn(String),
+    /// A service mounts this host folder, or a part of it.
+    Binds(PathBuf),
+    /// A volume has its files in this host folder.
+    Folder(PathBuf),
     /// A service of this stack waits for its removal.
     PendingRemoval(String),
     /// The routes of a service require a login.
@@ -67,7 +72,11 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let login = requires_login.then_some(Attribute::RequiresLogin);
     let sources = sources.map(|name| of_source(name));
     let own = iter::once(Attribute::InStack(stack.to_owned())).chain(folders).chain(removal);
-    own.chain(follows).chain(joins).chain(login).chain(sources).collect()
+    let mut all: Vec<_> = own.chain(follows).chain(joins).chain(login).chain(sources).collect();
+    for folder in HostFolder::all(&spec.task) {
+        all.extend(Path::new(&folder.path).ancestors().map(|it| Attribute::Binds(it.to_owned())));
+    }
+    all
 }
 
 fn of_source(name: &str) -> Attribute {
@@ -94,7 +103,8 @@ pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
 pub(crate) fn of_volume(volume: &Volume) -> Vec<Attribute> {
     let moved = volume.activity.moved_from.iter().map(|copy| copy.node);
     let nodes = moved.chain(volume.node).chain(volume.operations().map(|it| it.node));
-    nodes.map(Attribute::Concerns).collect()
+    let folder = volume.folder.as_ref().map(|it| Attribute::Folder(it.path.as_str().into()));
+    nodes.map(Attribute::Concerns).chain(folder).collect()
 }
 
 impl Tables {
@@ -172,7 +182,18 @@ impl Tables {
 
     /// See [`Snapshot::volumes_concerning`].
     pub(crate) fn volumes_concerning(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
-        self.having(Attribute::Concerns(node)).filter_map(|object| match object {
+        self.volumes_having(Attribute::Concerns(node))
+    }
+
+    /// See [`Snapshot::folder_volumes`].
+    pub(crate) fn folder_volumes(&self, path: &str, stack: &str) -> Vec<&Volume> {
+        let above = Path::new(path).ancestors().map(|it| Attribute::Folder(it.to_owned()));
+        let volumes = above.flat_map(|it| self.volumes_having(it)).map(Arc::as_ref);
+        volumes.filter(|it| it.holds(path, stack)).collect()
+    }
+
+    fn volumes_having(&self, attribute: Attribute) -> impl Iterator<Item = &Arc<Volume>> {
+        self.having(attribute).filter_map(|object| match object {
             ObjectId::Volume(id) => self.volumes.get(id),
             _ => None,
         })
@@ -220,12 +241,15 @@ impl Snapshot {
     }
 
     /// The services that may mount a volume of that name in some slot: by that name, by a name with
-    /// placeholders, or as an anonymous volume, whose name begins with that of its service and a dot.
+    /// placeholders, by the path of its host folder, or as an anonymous volume, whose name begins with that of its
+    /// service and a dot.
     #[must_use]
     pub fn possible_users(&self, volume: &str) -> Vec<&Service> {
         let starts = (0..=volume.len()).filter_map(|end| volume.get(..end));
         let sources = starts.map(|start| Attribute::SourcePrefix(start.to_owned()));
-        let sources = sources.chain([Attribute::Source(volume.to_owned())]);
+        let folder = self.volume_by_name(volume).and_then(|it| it.folder.as_ref());
+        let folder = folder.map(|it| Attribute::Binds(it.path.as_str().into()));
+        let sources = sources.chain([Attribute::Source(volume.to_owned())]).chain(folder);
         let named = sources.flat_map(|source| self.tables().services_having(source));
         let prefixes = volume.match_indices('.').map(|(at, _)| &volume[..at]);
         let owners = prefixes.filter_map(|name| self.service_by_name(name)).map(Arc::as_ref);
@@ -238,6 +262,13 @@ impl Snapshot {
         name: &str,
     ) -> impl Iterator<Item = &'s Arc<Task>> + use<'s> {
         self.tables().tasks_mounting(name)
+    }
+
+    /// The volumes, on any node, that [hold](Volume::holds) a host folder of a service in `stack`. The innermost
+    /// come first.
+    #[must_use]
+    pub fn folder_volumes(&self, path: &str, stack: &str) -> Vec<&Volume> {
+        self.tables().folder_volumes(path, stack)
     }
 
     /// The volumes that are on the node, have moved from it, or have an operation there.

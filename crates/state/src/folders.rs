@@ -54,7 +54,7 @@ impl Snapshot {
         self.tables().tied_node(tie)
     }
 
-    /// The services of a stack that mount host folders under the rules of `swarm up`.
+    /// The services of a stack whose host folders can keep them on one node.
     pub fn folder_users<'s>(&'s self, stack: &str) -> impl Iterator<Item = &'s Service> + use<'s> {
         self.tables().services_having(Attribute::FoldersIn(stack.to_owned()))
     }

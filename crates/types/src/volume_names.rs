@@ -39,16 +39,16 @@ pub fn anonymous_name(service: &str, slot: u64, path: &str) -> String {
     name_for_path(anonymous_prefix(service, slot), path)
 }
 
-/// The start of the names of a fork's copies of host folders.
+/// The start of the names of a stack's host folders, and of a fork's copies of them.
 #[must_use]
-pub fn folder_copy_prefix(fork: &str) -> String {
-    format!("{fork}_host-folder.")
+pub fn folder_volume_prefix(stack: &str) -> String {
+    if stack.is_empty() { "host-folder.".to_owned() } else { format!("{stack}_host-folder.") }
 }
 
-/// The volume with a fork's copy of a host folder, such as `trial_host-folder.srv-shop-data`.
+/// The volume of a host folder, or of a fork's copy of it, such as `shop_host-folder.srv-shop-data`.
 #[must_use]
-pub fn folder_copy_name(fork: &str, path: &str) -> String {
-    name_for_path(folder_copy_prefix(fork), path)
+pub fn folder_volume_name(stack: &str, path: &str) -> String {
+    name_for_path(folder_volume_prefix(stack), path)
 }
 
 fn name_for_path(prefix: String, path: &str) -> String {

@@ -99,6 +99,7 @@ pub(crate) fn create_volume(name: &str, stack: &str) -> Change {
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        folder: None,
         declared: Default::default(),
         former_stacks: Vec::new(),
         images: Vec::new(),

@@ -9,6 +9,7 @@ use swarm_storage::transfer::archive::{self, TopFolder};
 use swarm_storage::volumes::NewVolume;
 use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
+use swarm_types::object::volume_folder::VolumeFolder;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::volume_names::copy_name;
 use swarm_types::{IdSource, OperationId, VolumeId};
@@ -41,6 +42,7 @@ pub fn export_volume<'a>(
         if !volume.options.is_empty() {
             return Err(JobFault::NotOwnFiles { volume: name.to_owned() }.into());
         }
+        runtime.storage().check_copyable(name).await?;
         let mounters = Mounters::of(runtime, vec![volume.name.clone()]).await?;
         if mounters.running().next().is_none() {
             runtime.storage().mount_log(&volume).await?;
@@ -85,6 +87,10 @@ pub fn import_volume<'a>(
         let id: OperationId = ids.draw();
         let old = runtime.storage().volume(name).await?;
         let is_pooled = old.as_ref().is_some_and(|volume| volume.is_pooled);
+        let folder = old.as_ref().and_then(|it| it.folder.as_ref());
+        // The recorded mount is checked when the copy becomes current.
+        let folder =
+            folder.map(|it| VolumeFolder { path: it.display().to_string(), mount: "/".to_owned() });
         let labels = old.map(|volume| volume.labels).unwrap_or_default();
         let staging = runtime.storage().staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let name = copy_name(name, OperationKind::Import, id);
@@ -92,7 +98,7 @@ pub fn import_volume<'a>(
         let folder = if is_pooled && runtime.storage().reserve_in_pool(0).await.is_ok() {
             staging.stage_in_pool(volume, 0).await?
         } else {
-            staging.stage(volume).await?
+            staging.stage_for(volume, folder).await?
         };
         if let Some(top) = archive::import(&folder, input, top_folder).await? {
             return Ok(Imported::TopFolder(top));

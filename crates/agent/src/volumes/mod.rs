@@ -8,6 +8,7 @@ mod archive;
 mod automatic;
 mod claims;
 mod failure;
+mod folders;
 mod images;
 mod jobs;
 mod local_snapshot;
@@ -142,6 +143,7 @@ impl NodeVolumes {
         let mut last_error = String::new();
         let mut advanced_at = Instant::now();
         let mut adopted = BTreeSet::new();
+        let mut surveyed = BTreeSet::new();
         loop {
             if advanced_at.elapsed() >= REVISION_INTERVAL {
                 self.advance_running().await;
@@ -149,6 +151,7 @@ impl NodeVolumes {
             }
             self.note_initialized().await;
             self.adopt_running(&mut adopted).await;
+            self.keep_folders(&mut surveyed).await;
             changes.mark_unchanged();
             pauses.mark_unchanged();
             match self.report().await {

@@ -1,7 +1,7 @@
 //! The containers that mount some volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use swarm_runtime::{Error, Runtime, Status};
 use swarm_storage::transfer::Writers;
@@ -21,18 +21,32 @@ pub(super) struct Mounters {
 }
 
 impl Mounters {
-    /// An absolute path among the `volumes` stands for that host folder, of which only the writers count.
+    /// An absolute path among the `volumes` stands for that host folder. Of a folder, only the writers count.
     pub(super) async fn of(runtime: &Runtime, volumes: Vec<String>) -> Result<Self, CopyFailure> {
         let starts = volumes.iter().map(|it| (it.clone(), runtime.volume_starts(it))).collect();
         let mut users = runtime.volume_users().await?;
         let mut containers = BTreeMap::new();
         let mut mounts = BTreeMap::<String, BTreeSet<String>>::new();
         for name in &volumes {
-            let ids = if name.starts_with('/') {
-                runtime.folder_writers(Path::new(name)).await?
+            let folder = if name.starts_with('/') {
+                Some(PathBuf::from(name))
             } else {
-                users.remove(name).unwrap_or_default()
+                runtime.storage().volume(name).await?.and_then(|it| it.folder)
             };
+            let mut ids = users.remove(name).unwrap_or_default();
+            if let Some(folder) = folder {
+                ids.extend(runtime.folder_writers(&folder).await?);
+                // Volumes with `o: bind` lead to the same files.
+                for other in runtime.storage().volumes().await? {
+                    if other
+                        .options
+                        .get("device")
+                        .is_some_and(|it| Path::new(it).starts_with(&folder))
+                    {
+                        ids.extend(users.get(&other.name).into_iter().flatten().cloned());
+                    }
+                }
+            }
             for id in ids {
                 mounts.entry(id).or_default().insert(name.clone());
             }

@@ -42,10 +42,13 @@ impl NodeVolumes {
         for (name, required) in copies(task) {
             if let CurrentCopy::Recorded { .. } = required.copy {
                 let found = self.runtime.storage().reported_volume(name).await.map_err(failed)?;
-                let mark = found.and_then(|volume| volume.mark);
+                let restarts = |server| task.service() == Some(server);
+                let loss = found.as_ref().and_then(|it| it.folder.as_ref()?.loss(restarts));
+                let mark = found.and_then(|volume| volume.mark).filter(|_| loss.is_none());
                 self.require(name, mark.filter(|mark| required.accepts(mark))).await?;
                 continue;
             }
+            let needs_pool = needs_pool && required.folder.is_none();
             let required = RequiredCopy { needs_pool, ..required.clone() };
             match self.runtime.storage().provide_copy(new_volume(name, config), required).await {
                 Err(Error::Pool(cause)) => return Err(without_pool(name, cause)),
@@ -105,7 +108,8 @@ impl NodeVolumes {
             self.started().insert(task.id, started);
         }
         self.guard_image(task, Some(task.id.as_str())).await?;
-        for (name, required) in copies(task) {
+        self.before_start_on_folders(task).await;
+        for (name, required) in copies(task).into_iter().filter(|(_, it)| it.folder.is_none()) {
             let wanted = required.log.as_deref().unwrap_or_default();
             self.runtime.storage().arrange_log(name, wanted).await.map_err(failed)?;
         }

@@ -220,7 +220,9 @@ fn check_adoption(
     name: &str,
 ) -> Result<(), String> {
     let host = &node.description.hostname;
-    if node.volume(name).is_none() {
+    // A node knows nothing of a folder that a user has copied there.
+    let is_folder = volume.folder.is_some() && name == volume.name();
+    if node.volume(name).is_none() && !is_folder {
         return Err(format!(
             "node {host} has no volume {name}: `swarm volume ls --node {host}` lists its volumes"
         ));

@@ -224,6 +224,14 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         self.record_image_volumes(node, &snapshot, request.into_inner()).await.map(Response::new)
     }
 
+    async fn report_folders(
+        &self,
+        request: Request<v1::ReportFoldersRequest>,
+    ) -> Result<Response<v1::ReportFoldersResponse>, Status> {
+        let (node, snapshot) = self.caller(&request)?;
+        self.record_folders(node, &snapshot, request.into_inner()).await.map(Response::new)
+    }
+
     async fn release_volume(
         &self,
         request: Request<v1::ReleaseVolumeRequest>,

@@ -1,20 +1,21 @@
-//! `ReportVolumes`, `ReportImageVolumes`, `ReleaseVolume` and `CheckDisruption`: the calls of a node
-//! about its volumes.
+//! `ReportVolumes`, `ReportImageVolumes`, `ReportFolders`, `ReleaseVolume` and `CheckDisruption`: the calls of a
+//! node about its volumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use swarm_planner::{check_disruption, image_volumes, release_volume};
+use swarm_planner::{check_disruption, image_volumes, record_folders, release_volume};
 use swarm_proto::{field, v1};
 use swarm_raft::{Lane, ProposeError};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::space::MAX_HOLDERS;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
+use swarm_types::object::volume_folder::{FOLDER_LEVEL, FoundFolder};
 use swarm_types::object::volume_image::{ImageRecord, MAX_RECORDS};
 use swarm_types::{
-    Change, Expect, Group, IdSource, Node, NodeId, Reason, Refusal, TaskId, TaskState,
+    Change, Expect, Group, IdSource, Node, NodeId, Reason, Refusal, Task, TaskId, TaskState,
 };
 use tonic::Status;
 
@@ -45,8 +46,12 @@ impl Dispatcher {
         }
         let decode =
             |bytes: &Vec<u8>| volume(Some(field::message(bytes, "volumes").map_err(invalid)?));
-        let volumes: Vec<ReportedVolume> =
+        let mut volumes: Vec<ReportedVolume> =
             request.volumes.iter().map(decode).collect::<Result<_, _>>()?;
+        // The host may have been in another cluster.
+        if snapshot.level() < FOLDER_LEVEL {
+            volumes.retain(|it| it.folder.is_none());
+        }
         let pool = request.pool.map(pool).transpose()?;
         let is_current = |copy: &&ReportedVolume| {
             let marked = copy.mark.and_then(|mark| snapshot.volume(&mark.volume));
@@ -81,14 +86,9 @@ impl Dispatcher {
         check_epoch(snapshot, request.epoch)?;
         self.live(node, &request.session_id)?;
         let id: TaskId = field::id(&request.task, "task").map_err(invalid)?;
-        let is_path = |it: &String| {
-            it.starts_with('/') && it.len() <= MAX_PATH && !it.chars().any(char::is_control)
-        };
         let snapshot = self.current().await?;
-        let task =
-            snapshot.task(&id).filter(|it| it.node == Some(node) && it.may_run() && it.wanted());
-        let task = task.ok_or_else(|| Status::not_found(format!("this node has no task {id}")))?;
-        if !request.paths.iter().all(is_path) {
+        let task = wanted_task(&snapshot, node, id)?;
+        if !request.paths.iter().all(|it| is_path(it)) {
             return Err(invalid(format!(
                 "a VOLUME needs an absolute path of at most {MAX_PATH} bytes"
             )));
@@ -100,6 +100,33 @@ impl Dispatcher {
         let retry = |status: Status| Status::unavailable(status.message());
         self.commit(node, changes.len(), Vec::new(), changes).await.map_err(retry)?;
         Ok(v1::ReportImageVolumesResponse {})
+    }
+
+    pub(super) async fn record_folders(
+        &self,
+        node: NodeId,
+        snapshot: &Snapshot,
+        request: v1::ReportFoldersRequest,
+    ) -> Result<v1::ReportFoldersResponse, Status> {
+        check_epoch(snapshot, request.epoch)?;
+        self.live(node, &request.session_id)?;
+        if snapshot.level() < FOLDER_LEVEL {
+            return Err(Status::unavailable("not all managers know volumes of host folders"));
+        }
+        let id: TaskId = field::id(&request.task, "task").map_err(invalid)?;
+        let found = request.folders.into_iter().map(FoundFolder::try_from);
+        let found: Vec<FoundFolder> = found.collect::<Result<_, _>>().map_err(invalid)?;
+        // Only the paths of the task's spec count, but the mount appears in messages.
+        if !found.iter().all(|it| is_path(&it.folder.mount)) {
+            return Err(invalid("invalid mount point"));
+        }
+        let snapshot = self.current().await?;
+        let task = wanted_task(&snapshot, node, id)?;
+        let changes = record_folders(&snapshot, task, &found, &mut IdSource::system());
+        if !changes.is_empty() {
+            self.commit(node, changes.len(), Vec::new(), changes).await?;
+        }
+        Ok(v1::ReportFoldersResponse {})
     }
 
     pub(super) async fn release(
@@ -195,6 +222,15 @@ impl Dispatcher {
     }
 }
 
+fn wanted_task(snapshot: &Snapshot, node: NodeId, id: TaskId) -> Result<&Arc<Task>, Status> {
+    let task = snapshot.task(&id).filter(|it| it.node == Some(node) && it.may_run() && it.wanted());
+    task.ok_or_else(|| Status::not_found(format!("this node has no task {id}")))
+}
+
+fn is_path(text: &str) -> bool {
+    text.starts_with('/') && text.len() <= MAX_PATH && !text.contains(char::is_control)
+}
+
 /// The name appears in messages and in the commands that they suggest, so it must be valid.
 fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> {
     let mut volume: ReportedVolume = field::part(volume, "volume").map_err(invalid)?;
@@ -207,6 +243,9 @@ fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> 
     }
     if volume.images.len() > MAX_RECORDS || !volume.images.iter().all(ImageRecord::is_valid) {
         return Err(invalid("invalid images of a volume"));
+    }
+    if volume.folder.as_ref().is_some_and(|it| !is_path(&it.mount)) {
+        return Err(invalid("invalid mount point"));
     }
     if is_volume_name(&volume.name) { Ok(volume) } else { Err(invalid("invalid volume name")) }
 }

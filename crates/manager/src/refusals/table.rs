@@ -40,6 +40,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "Describe",
             "ReportVolumes",
             "ReportImageVolumes",
+            "ReportFolders",
             "ReleaseVolume",
             "CheckDisruption",
             "CheckHostAccess",

@@ -66,7 +66,11 @@ pub fn admit_restore(
     ids: &mut IdSource,
 ) -> Result<StackRestorePlan, Rejection> {
     let view = cx.view;
-    let targets = targets(view, &request, ids).map_err(Rejection::Invalid)?;
+    let mut targets = targets(view, &request, ids).map_err(Rejection::Invalid)?;
+    // A request for nothing but folders is refused below.
+    let leaves_folders = !cx.caller.is_admin() && targets.iter().any(|(it, _)| it.folder.is_none());
+    let left_out =
+        Vec::from_iter(targets.extract_if(.., |(it, _)| leaves_folders && it.folder.is_some()));
     check_idle(view, &request).map_err(Rejection::conflict)?;
     let StackRestoreRequest { id, mut stack, force, .. } = request;
     let name = stack.name.clone();
@@ -87,6 +91,12 @@ pub fn admit_restore(
     warnings.extend_from_slice(&rollback.warnings);
     warnings.extend(newer_data(view, &name, &targets, &rollback));
     warnings.extend(unrestorable_data(view, &name));
+    for (folder, _) in left_out {
+        warnings.push(format!(
+            "volume {} is not restored: only an admin restores a host folder",
+            folder.name()
+        ));
+    }
     if rollback.objects.is_empty() && is_stack_stopped(view, &name) {
         warnings.push(format!("stack {name} stays stopped; `swarm stack start {name}` starts it"));
     }

@@ -10,6 +10,15 @@ use crate::facts::size_error::SizeError;
 /// Why a volume cannot get its labels or scope, or a service cannot mount it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum VolumeRefusal {
+    /// A label that needs the pool, or that only a service can give a host folder.
+    #[error(
+        "volume {volume} is a host folder: history and standby copies need a named volume, and the service \
+         label swarm.shared-folders declares it shared"
+    )]
+    FolderLabel {
+        /// The volume's name.
+        volume: String,
+    },
     /// The volume would leave a stack that is being restored.
     #[error("volume {volume} cannot leave its stack now: {why}")]
     StackIsRestored {

@@ -14,7 +14,7 @@ use crate::data::placement::group::VolumeGroup;
 use crate::data::placement::members::{has_data, planned_volumes};
 use crate::data::policy::protection::Protection;
 use crate::data::writers::{Data, written, written_in};
-use crate::facts::mounts::{concurrency, users_of};
+use crate::facts::mounts::{Mounter, concurrency, users_of};
 use crate::facts::sidecars::chain;
 use crate::orchestrate::surplus_members;
 
@@ -46,6 +46,9 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             for data in exclusive_data(view, old, interrupted_slots) {
                 effects.push(effect(DataEffectKind::Interrupted, data));
             }
+        }
+        for folder in new.iter().flat_map(|it| emptied_folders(view, after, it)) {
+            effects.push(effect(DataEffectKind::StartsEmpty, folder));
         }
         if let Some(new) = new
             && object.action != DeployAction::Keep
@@ -131,6 +134,18 @@ fn empty_volumes(
         }
     }
     empty
+}
+
+/// The service's host folders whose data the release gives up, because a user has deleted it.
+fn emptied_folders(view: &Snapshot, after: &Snapshot, service: &Service) -> Vec<Data> {
+    let mut volumes = Mounter::of_service(service).folder_volumes(after);
+    volumes.retain(|it| {
+        !it.copy.has_data() && view.volume(&it.id).is_some_and(|old| old.copy.has_data())
+    });
+    volumes
+        .iter()
+        .filter_map(|it| Some(Data::Path(it.folder.as_ref()?.path.as_str().into())))
+        .collect()
 }
 
 /// The services that a release interrupts because it moves their volumes into or out of the node's storage pool

@@ -10,8 +10,9 @@ use std::path::Path;
 use swarm_state::Snapshot;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
+use swarm_types::object::volume::CurrentCopy;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Change, Node, NodeId};
+use swarm_types::{Change, Node, NodeId, Reason, TaskState};
 
 use super::DeployError;
 use super::refusal::FolderRefusal;
@@ -52,6 +53,9 @@ impl FolderPlan {
             let name = spec.annotations.name.as_str();
             plan.move_to(view, &users, name, target).map_err(|why| conflict(name, why))?;
         }
+        for user in &users {
+            plan.accept_emptied(view, user);
+        }
         // The request names no node of the cluster, so there is nothing to tie services to.
         let Some(here) = here.and_then(|id| view.node(&id)) else { return Ok(plan) };
         for user in &users {
@@ -63,6 +67,35 @@ impl FolderPlan {
         Ok(plan)
     }
 
+    /// Resets the volume of a database's folder that a user has emptied, so that the plan says `starts empty`.
+    fn accept_emptied(&mut self, view: &Snapshot, user: &FolderUse<'_>) {
+        let Some(home) = Home::of(view, user).and_then(|it| it.node) else { return };
+        for volume in user.folders.iter().flat_map(|it| view.folder_volumes(&it.path, user.stack)) {
+            let folder = home.volume(volume.name()).and_then(|it| it.folder.as_ref());
+            let is_emptied =
+                folder.is_some_and(|it| it.emptied_under.is_some() && !it.is_unmounted);
+            let is_idle =
+                matches!(volume.copy, CurrentCopy::Recorded { .. }) && volume.operation().is_none();
+            let reset = Change::ResetVolume(volume.id);
+            if !is_emptied
+                || !is_idle
+                || volume.node != Some(home.id)
+                || self.changes.contains(&reset)
+            {
+                continue;
+            }
+            for task in view.tasks_mounting(volume.name()).filter(|it| it.wanted()) {
+                let desired = TaskState::Shutdown;
+                self.changes.push(Change::SetDesired {
+                    task: task.id,
+                    desired,
+                    reason: Reason::Restarted,
+                });
+            }
+            self.changes.push(reset);
+        }
+    }
+
     /// Ties a service to `here`, unless something else decides where it runs. Warns if an earlier tie keeps it
     /// on another node.
     fn start_at(
@@ -72,8 +105,8 @@ impl FolderPlan {
         user: &FolderUse<'_>,
         here: &Node,
     ) {
-        // The service's own constraints choose its node.
-        if user.is_placed {
+        // The service's own constraints choose its node, or the scheduler does.
+        if user.is_placed || user.follows_data {
             return;
         }
         if let Some(home) = Home::of(view, user) {

@@ -1,11 +1,12 @@
 //! The volumes that the managers track for a spec.
 //!
-//! They do not track a volume whose options name a server, a folder of the host or tmpfs. They also
-//! do not track a name that depends on the node or the task, or an anonymous volume that ends with
-//! its task.
+//! They do not track a volume whose options name a server or tmpfs, a name that depends on the node or the
+//! task, or an anonymous volume that ends with its task. A host folder gets its volume only once a node has
+//! found it, and no spec names that volume: see [`Mounter::folder_volumes`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
@@ -21,7 +22,7 @@ use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
-use swarm_types::{Node, Service, ServiceId, Template};
+use swarm_types::{Node, Service, ServiceId, Task, Template, Volume};
 
 use crate::facts::known_image::{known_image, may_declare};
 
@@ -133,10 +134,27 @@ impl<'s> Mounter<'s> {
         unmanaged.filter_map(|it| self.tracked_name(it, slot)).collect()
     }
 
-    /// Whether [`Self::in_slot`] has that volume.
+    /// The volumes of its host folders: those on the node of its tie, and those that one of its tasks has.
+    pub(crate) fn folder_volumes<'v>(&self, view: &'v Snapshot) -> Vec<&'v Volume> {
+        let stack = self.annotations.stack();
+        let tie = view.folder_ties(stack).iter().find(|it| it.service == self.annotations.name);
+        // A tie passes to the host that replaces its node.
+        let nodes = [tie.map(|it| it.node), tie.and_then(|it| view.tied_node(it)).map(|it| it.id)];
+        let is_used = |volume: &&Volume| {
+            let is_own = |task: &Arc<Task>| task.service() == Some(self.id) && task.wanted();
+            volume.node.is_some() && nodes.contains(&volume.node)
+                || view.tasks_mounting(volume.name()).any(is_own)
+        };
+        let volumes =
+            HostFolder::all(self.task).flat_map(|it| view.folder_volumes(&it.path, stack));
+        volumes.filter(is_used).collect()
+    }
+
+    /// Whether [`Self::in_slot`] or [`Self::folder_volumes`] has that volume.
     pub(crate) fn has_volume(&self, view: &Snapshot, volume: &str, slot: u64) -> bool {
         !self.mounts_of(volume, slot).is_empty()
             || self.inherited(view, slot).iter().any(|it| it.name == volume)
+            || self.folder_volumes(view).iter().any(|it| it.name() == volume)
     }
 
     /// The tracked volumes that the spec mounts in a slot, if `is_wanted` accepts their names.

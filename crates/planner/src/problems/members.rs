@@ -59,9 +59,9 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
         let is_standing_by = !is_ready(slot);
         (is_standing_by, slot)
     })?;
-    let group = VolumeGroup::of(view, volume).services;
+    let group = VolumeGroup::whole(view, volume);
     // Members that share a volume can only move together.
-    if group.iter().any(|(user, slots)| user.id == service.id && *slots > 1) {
+    if group.services.iter().any(|(user, slots)| user.id == service.id && *slots > 1) {
         return None;
     }
     let can_take_member = |node: &Node| {
@@ -72,7 +72,7 @@ fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
         // A node without a peer address cannot receive the data.
         node.peer_addr().is_some() && check_move(view, &group, node.id).is_ok()
     };
-    let target = view.node(&best_node_for(view, &group, can_take_member)?)?;
+    let target = view.node(&best_node_for(view, &group.services, can_take_member)?)?;
     let host = target.reference(view.namesakes(target));
     let text = format!(
         "service {} stops if {} is lost: that node has {} of its {count} members",

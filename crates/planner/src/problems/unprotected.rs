@@ -1,5 +1,5 @@
-//! Data that no scheduled backup contains: volumes without a schedule, host folders, volumes on a server,
-//! and paths without a lasting volume.
+//! Data that no scheduled backup contains: volumes without a schedule, host paths without a volume, volumes on a
+//! server, and paths without a lasting volume.
 //!
 //! History and standby copies are not backups, so they don't end the warning. Their absence doesn't raise
 //! it either, because they cost speed.
@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::object::folder::HostFolder;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::spec::mount::Mount;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, HISTORY_LABEL};
 use swarm_types::{Timestamp, Volume};
 
@@ -21,7 +19,8 @@ use crate::data::copies::pool::is_empty;
 use crate::data::images::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
 use crate::data::placement::group::VolumeGroup;
 use crate::data::policy::history;
-use crate::facts::mounts::{SETTINGS_FILE_ADVICE, has_writable_bind, is_socket, users_of};
+use crate::data::writers::untracked_of;
+use crate::facts::mounts::{SETTINGS_FILE_ADVICE, has_writable_bind, users_of};
 
 /// Maximum number of volumes, and of other places, that a problem names.
 const MAX_NAMED: usize = 8;
@@ -30,7 +29,7 @@ const MAX_NAMED: usize = 8;
 #[derive(Default)]
 struct StackData<'v> {
     volumes: Vec<&'v Volume>,
-    /// Host folders, and volumes with options.
+    /// Host paths without a volume, and volumes with options.
     places: BTreeSet<String>,
 }
 
@@ -46,10 +45,10 @@ pub(super) fn problems(
     for status in statuses.iter().filter(|it| needs_schedule(view, it)) {
         stacks.entry(&status.volume.stack).or_default().volumes.push(&status.volume);
     }
-    for spec in view.services().map(|it| &it.spec) {
-        let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-        for place in mounts.filter(|it| !it.read_only).filter_map(place) {
-            stacks.entry(spec.annotations.stack()).or_default().places.insert(place);
+    for service in view.services() {
+        for place in untracked_of(view, service) {
+            let stack = service.spec.annotations.stack();
+            stacks.entry(stack).or_default().places.insert(place.to_string());
         }
     }
     // The empty name holds what belongs to no stack. Of that, only volumes are reported.
@@ -117,21 +116,6 @@ fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
     volume_by_path.into_iter().map(problem).collect()
 }
 
-/// Names the mount's data if Swarm cannot back it up: a host folder, or a volume with a file system of its own.
-fn place(mount: &Mount) -> Option<String> {
-    let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
-    if let Some(file_system) = driver.and_then(|driver| driver.options.get("type")) {
-        // A tmpfs has no lasting data.
-        if file_system == "tmpfs" {
-            return None;
-        }
-        // Viewers may not see the options of a volume, so a volume appears by its name.
-        return Some(format!("volume {}", mount.source));
-    }
-    let path = HostFolder::of(mount)?.path;
-    if is_socket(&path) { None } else { Some(path) }
-}
-
 fn of_volume(view: &Snapshot, volume: &Volume, now: Timestamp) -> Problem {
     let kind = ProblemKind::NoBackup;
     let key = volumes::failure_key(volume, kind);
@@ -190,7 +174,7 @@ fn advice(view: &Snapshot, volumes: &[&Volume]) -> String {
         [volume] => format!("`{command} {}`", volume.name()),
         _ => format!("`{command} VOLUME` for each"),
     };
-    if volumes.iter().any(|it| history::period(view, it).is_none()) {
+    if volumes.iter().any(|it| it.folder.is_none() && history::period(view, it).is_none()) {
         advice += &format!("; to undo mistakes, also add {HISTORY_LABEL}=24h");
     }
     advice
@@ -200,20 +184,4 @@ fn advice(view: &Snapshot, volumes: &[&Volume]) -> String {
 fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     let more = (names.len() > MAX_NAMED).then_some("and others");
     Vec::from_iter(names.take(MAX_NAMED).chain(more)).join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_types::spec::mount::MountKind;
-
-    use super::*;
-
-    #[test]
-    fn socket_is_not_unsaved_data() {
-        for (source, is_data) in [("/srv/db", true), ("/srv/db.sock", false)] {
-            let mount = Mount { kind: MountKind::Bind, source: source.into(), ..Mount::default() };
-
-            assert_eq!(place(&mount).is_some(), is_data, "{source}");
-        }
-    }
 }

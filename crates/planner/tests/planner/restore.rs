@@ -29,6 +29,7 @@ fn volume(name: &str, ids: &mut IdSource) -> Volume {
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        folder: None,
         declared: Default::default(),
         former_stacks: Vec::new(),
         node: None,

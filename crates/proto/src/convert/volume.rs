@@ -9,6 +9,7 @@ use swarm_types::object::storage::Storage;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
+use swarm_types::object::volume_folder::{FoundFolder, ReportedFolder, VolumeFolder};
 use swarm_types::object::volume_image::{ImageGuard, ImageOrder, ImageRecord, Predecessor};
 
 use crate::codec::{id, mirror, words};
@@ -30,6 +31,7 @@ mirror!(Volume {
     scope: word,
     slot: same,
     anonymous_path: same,
+    folder: maybe,
     node: maybe_id,
     removed_hostname: same,
     generation: same,
@@ -38,7 +40,17 @@ mirror!(Volume {
     activity: filled,
 });
 mirror!(CopyMark { volume: id, generation: same, id: id, revision: same });
-mirror!(RequiredCopy { volume: id, generation: same, copy: need, needs_pool: same, log: same });
+mirror!(RequiredCopy {
+    volume: id,
+    generation: same,
+    copy: need,
+    needs_pool: same,
+    log: same,
+    folder: maybe
+});
+mirror!(VolumeFolder { path: same, mount: same });
+mirror!(FoundFolder { folder: need, is_in_project: same });
+mirror!(ReportedFolder { mount: same, is_unmounted: same, emptied_under: maybe_id });
 mirror!(PoolReport {
     size: same,
     used: same,
@@ -67,6 +79,7 @@ mirror!(ReportedVolume {
     log_damage: same,
     missing_log: same,
     busy_log: same,
+    folder: maybe,
     is_pooled: same
 } as { announced_pause_ns = announced_pause: span });
 mirror!(VolumeMount { name: same, target: same });

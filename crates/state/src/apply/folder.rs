@@ -2,7 +2,8 @@
 //! refused, whatever a planner proposes.
 
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
-use swarm_types::{Node, NodeId, Refusal, Task};
+use swarm_types::object::volume::{TaskVolume, VolumeMount};
+use swarm_types::{Node, NodeId, Refusal, Task, Volume};
 
 use super::{Txn, invalid};
 use crate::attributes::Attribute;
@@ -28,7 +29,7 @@ impl Txn {
         let is_here = |tie: &FolderTie| tables.tied_node(tie).is_some_and(|it| it.id == node);
         let own = self.own_tie(task);
         let Some(user) = FolderUse::of_template(&task.template, service.spec.mode) else {
-            // Under Docker's rules the task leaves, and the recorded node no longer has the newest data.
+            // The task is free to leave, and the recorded node no longer has the newest data.
             if let Some(left) = own.filter(|it| !is_here(it)).cloned() {
                 self.set_folder_tie(&FolderTie { folders: Vec::new(), ..left })?;
             }
@@ -69,6 +70,50 @@ impl Txn {
             self.set_folder_tie(&tie)?;
         }
         Ok(recorded != node)
+    }
+
+    /// The volumes that hold the host folders of a task on that node.
+    pub(super) fn folder_volumes(&self, task: &Task, node: NodeId) -> Vec<TaskVolume> {
+        let stack = task.template.service_annotations.stack();
+        let mut volumes = Vec::new();
+        for folder in HostFolder::all(task.spec()) {
+            let Some(volume) = self.volume_at(node, &folder, stack) else { continue };
+            let mount = VolumeMount::of_folder(volume.name().to_owned());
+            let used =
+                TaskVolume { mount, copy: volume.required_copy(), image_guard: None, lease: None };
+            if !volumes.contains(&used) {
+                volumes.push(used);
+            }
+        }
+        volumes
+    }
+
+    fn volume_at(&self, node: NodeId, folder: &HostFolder, stack: &str) -> Option<&Volume> {
+        self.tables.folder_volumes(&folder.path, stack).into_iter().find(|it| it.node == Some(node))
+    }
+
+    /// The volume of a folder has come from `old` to `new`. Each service follows once all of its folders are there.
+    pub(super) fn follow_folders(
+        &mut self,
+        volume: &Volume,
+        old: NodeId,
+        new: NodeId,
+    ) -> Result<(), Refusal> {
+        let hostname = self.need::<Node>(new)?.description.hostname.clone();
+        let mut ties = self.tables.side.folder_ties.to_vec();
+        ties.retain(|tie| {
+            let mut services = self.tables.services_having(Attribute::FoldersIn(tie.stack.clone()));
+            let service = services.find(|it| it.spec.annotations.name == tie.service);
+            // The tie also lists the folders of earlier specs.
+            let present = service.and_then(|it| FolderUse::of_spec(&it.spec)).map(|it| it.folders);
+            let folders = present.as_ref().unwrap_or(&tie.folders);
+            tie.node == old
+                && folders.iter().any(|it| volume.holds(&it.path, &tie.stack))
+                && folders.iter().all(|it| self.volume_at(new, it, &tie.stack).is_some())
+        });
+        ties.into_iter().try_for_each(|tie| {
+            self.set_folder_tie(&FolderTie { node: new, hostname: hostname.clone(), ..tie })
+        })
     }
 
     /// A task has found its folders on the successor of the recorded node, so the tie passes to that node.

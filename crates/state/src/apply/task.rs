@@ -63,6 +63,7 @@ impl Txn {
         let service = task.service().and_then(|id| self.tables.services.get(&id));
         task.has_deployer = service.is_some_and(|it| !it.deployer.is_empty());
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
+        task.volumes.extend(self.folder_volumes(&task, assign.node));
         self.correct_slots(&task)?;
         self.set_image_guards(&mut task);
         let known_as = self.set_data_hostname(&mut task);

@@ -155,11 +155,17 @@ impl Txn {
         let guarded = if volume.policy().is_shared { None } else { reported };
         let mut images = guarded.map(|it| it.images.clone()).unwrap_or_default();
         inherit(&mut images, &volume.images);
-        if copy == volume.copy && images == volume.images {
+        let mut folder = volume.folder.clone();
+        if let Some((folder, found)) =
+            folder.as_mut().zip(reported.and_then(|it| it.folder.as_ref()))
+        {
+            folder.mount.clone_from(&found.mount);
+        }
+        if copy == volume.copy && images == volume.images && folder == volume.folder {
             return Ok(());
         }
         let is_first = !matches!(volume.copy, CurrentCopy::Recorded { .. });
-        let volume = Volume { copy, images, ..(**volume).clone() };
+        let volume = Volume { copy, images, folder, ..(**volume).clone() };
         if !is_first {
             return self.update(volume, Writer::Report);
         }
@@ -189,6 +195,9 @@ impl Txn {
         if old.scope == scope {
             return Ok(());
         }
+        if old.folder.is_some() {
+            return invalid(format!("volume {} is a host folder, which has one copy", old.name()));
+        }
         let node = if scope == VolumeScope::Single { node } else { None };
         let copy = node.map_or(CurrentCopy::Initial, |_| CurrentCopy::Adopted(old.name().into()));
         let volume = Volume { scope, ..self.next_generation(&old, node, copy)? };
@@ -212,12 +221,17 @@ impl Txn {
         if let Some(task) = self.tables.tasks_mounting(old.name()).find(must_stop) {
             return Err(in_use(id, task));
         }
-        let volume = self.next_generation(old, node, copy)?;
+        // A host folder is known by its node and its path, also while it is empty.
+        let folder_node =
+            old.node.filter(|it| old.folder.is_some() && self.tables.nodes.get(it).is_some());
+        let moves = old.node.zip(node).filter(|(from, to)| old.folder.is_some() && from != to);
+        let volume = self.next_generation(old, node.or(folder_node), copy)?;
         if is_in_place {
             self.update_required_copies(&volume, &volume)?;
             self.update_leases(&volume)?;
         }
-        self.update(volume, Writer::User)
+        self.update(volume.clone(), Writer::User)?;
+        moves.map_or(Ok(()), |(from, to)| self.follow_folders(&volume, from, to))
     }
 
     /// The generation also exceeds those that nodes report, because a state that was restored from

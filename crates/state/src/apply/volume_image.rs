@@ -64,7 +64,8 @@ impl Txn {
     }
 
     fn image_guard(&self, task: &Task, volume: &str, target: &str) -> Option<ImageGuard> {
-        let volume = self.tables.volume_by_name(volume)?;
+        // The managers guard a host folder, and only where a database keeps its files.
+        let volume = self.tables.volume_by_name(volume).filter(|it| it.folder.is_none())?;
         let service = self.tables.services.get(&task.service()?)?;
         // A user starts an attached command by hand, and it replaces no image. Its node only needs to
         // know that the volume is shared.

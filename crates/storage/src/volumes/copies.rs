@@ -19,8 +19,9 @@ use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::volume_names::stale_name;
 use swarm_types::{CopyId, IdSource};
 
+use super::folder::Record;
 use super::store::{self, MARK};
-use super::{NewVolume, Volume, database_log, images, pooled, snapshots};
+use super::{NewVolume, Volume, database_log, folder_switch, images, pooled, snapshots};
 use crate::volumes::{Error, Volumes};
 
 /// In bytes. A longer label names no stack, and would only bloat the node's report.
@@ -231,8 +232,8 @@ fn find(dir: &Path, name: &str) -> Result<Option<ReportedVolume>, Error> {
 }
 
 fn report(dir: &Path, volume: &Volume) -> Result<Option<ReportedVolume>, Error> {
-    // The server of an external volume may not answer.
-    if volume.options.is_empty() && !volume.mountpoint.is_dir() {
+    // The server of an external volume may not answer, and the next start creates a missing host folder.
+    if volume.options.is_empty() && volume.folder.is_none() && !volume.mountpoint.is_dir() {
         return Ok(None);
     }
     describe(dir, volume).map(Some)
@@ -244,7 +245,9 @@ fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
     let is_plain_copy = mark.is_some() && volume.options.is_empty() && !volume.is_pooled;
     let has_no_entry = || volume.mountpoint.read_dir().is_ok_and(|mut it| it.next().is_none());
     let stack = volume.labels.get(NAMESPACE_LABEL).filter(|name| name.len() <= MAX_STACK_NAME);
+    let folder = || Record::read(dir, &volume.name)?.map(|it| it.report()).transpose();
     Ok(ReportedVolume {
+        folder: folder().map_err(Error::io("read a host folder"))?,
         name: volume.name.clone(),
         is_empty: is_plain_copy && has_no_entry(),
         is_unmanaged: !volume.options.is_empty(),
@@ -274,6 +277,9 @@ fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<()
     let mark = CopyMark { volume: id, generation, id: IdSource::system().draw(), revision: 0 };
     match &required.copy {
         CurrentCopy::Recorded { .. } => return Ok(()),
+        copy if let Some(folder) = &required.folder => {
+            return folder_switch::provide(dir, volume, folder, copy, mark);
+        }
         CurrentCopy::Initial if present.is_some() => forget_foreign_images(dir, name, mark)?,
         CurrentCopy::Initial | CurrentCopy::Empty => {
             set_aside(dir, name, mark)?;
@@ -305,7 +311,7 @@ fn forget_foreign_images(dir: &Path, name: &str, next: CopyMark) -> Result<(), E
 }
 
 /// Renames a volume, if it exists. Its mark protects it from a prune.
-fn set_aside(dir: &Path, name: &str, successor: CopyMark) -> Result<(), Error> {
+pub(super) fn set_aside(dir: &Path, name: &str, successor: CopyMark) -> Result<(), Error> {
     if !dir.join(name).exists() {
         return Ok(());
     }
@@ -320,7 +326,7 @@ fn set_aside(dir: &Path, name: &str, successor: CopyMark) -> Result<(), Error> {
     rename(dir, name, &free)
 }
 
-fn rename(dir: &Path, from: &str, to: &str) -> Result<(), Error> {
+pub(super) fn rename(dir: &Path, from: &str, to: &str) -> Result<(), Error> {
     let renamed =
         fs::rename(dir.join(from), dir.join(to)).and_then(|()| File::open(dir)?.sync_all());
     renamed.map_err(Error::io("rename a volume"))
@@ -370,7 +376,14 @@ mod tests {
     }
 
     fn required(generation: u64, copy: CurrentCopy) -> RequiredCopy {
-        RequiredCopy { volume: VolumeId::MIN, generation, copy, needs_pool: false, log: None }
+        RequiredCopy {
+            volume: VolumeId::MIN,
+            generation,
+            copy,
+            needs_pool: false,
+            log: None,
+            folder: None,
+        }
     }
 
     fn create(dir: &Path, name: &str, content: &str) {

@@ -1,22 +1,24 @@
-//! The symbolic links through which a folder owns subvolumes of the pool.
+//! The symbolic links through which a folder owns subvolumes of the pool, or files on another file system.
 //!
 //! A link is on the disk before its subvolume exists, and stays in [`TRASH`] until btrfs has committed
 //! the deletion. So a power cut leaks no subvolume, and none is ever deleted just because nothing refers
 //! to it. `dir` is the directory of volumes.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::pool::{FOLDER, is_subvolume, subvolume};
 
-use crate::volumes::Error;
+use crate::volumes::{Error, clear};
 
 /// Name of the folder or link with a volume's files.
 pub(super) const DATA: &str = "_data";
 /// The folder with the links of deleted subvolumes. A commit for each deletion would stall applications.
 const TRASH: &str = ".trash";
+/// The folder, on another file system, with the copies of its host folders.
+const OUTSIDE: &str = ".swarm-copies";
 
 /// The subvolume that a link owns, which may not exist. `None` for any other file.
 pub(super) fn target(dir: &Path, link: &Path) -> Option<PathBuf> {
@@ -28,7 +30,25 @@ pub(super) fn target(dir: &Path, link: &Path) -> Option<PathBuf> {
 /// The real folder with the files of the volume in `folder`.
 pub(super) fn files(dir: &Path, folder: &Path) -> PathBuf {
     let data = folder.join(DATA);
-    target(dir, &data).unwrap_or(data)
+    target(dir, &data).or_else(|| outside(&data)).unwrap_or(data)
+}
+
+/// The folder on another file system that a link owns, which may not exist. `None` for any other file.
+fn outside(link: &Path) -> Option<PathBuf> {
+    fs::read_link(link).ok().filter(|it| it.parent().is_some_and(|it| it.ends_with(OUTSIDE)))
+}
+
+/// Gives the volume in `folder`, which has no files yet, a place below `top`. Returns that path, which the
+/// caller creates.
+pub(super) fn create_outside(folder: &Path, top: &Path) -> io::Result<PathBuf> {
+    let link = folder.join(DATA);
+    let parent = top.join(OUTSIDE);
+    let files = parent.join(format!("{:032x}", rand::random::<u128>()));
+    DirBuilder::new().recursive(true).mode(0o700).create(&parent)?;
+    sync(top)?;
+    if link.is_dir() { fs::remove_dir(&link) } else { remove_file(&link) }?;
+    symlink(&files, link)?;
+    sync(folder).map(|()| files)
 }
 
 /// Creates a link in `folder`, and returns the path at which the caller creates its subvolume. Deletes
@@ -68,8 +88,11 @@ fn create_to(dir: &Path, folder: &Path, name: &str, key: &str) -> Result<PathBuf
     Ok(dir.join(inside))
 }
 
-/// Deletes a link and its subvolume. Does nothing for any other file.
+/// Deletes what a link owns, and a link to a subvolume too. Does nothing for any other file.
 pub(super) fn remove(dir: &Path, link: &Path) -> Result<(), Error> {
+    if let Some(files) = outside(link).filter(|it| it.exists()) {
+        return clear::remove(&files).map_err(Error::io("remove a copy of a host folder"));
+    }
     let Some(subvolume) = target(dir, link) else { return Ok(()) };
     if is_live_elsewhere(dir, link, &subvolume).map_err(Error::io("list volumes"))? {
         return fs::remove_file(link).map_err(Error::io("unlink a volume from the pool"));

@@ -7,6 +7,8 @@
 //!   directories.
 //! - `copies`: marks a volume as the copy of a cluster's volume.
 //! - `images`: records which images ran on a copy. `checkpoint` finds changes since then.
+//! - `folder`: volumes whose files are in a folder of the host. `folder_survey` finds such folders, and
+//!   `folder_switch` gives them another copy.
 //! - `staging`: folders in which copies are made.
 //! - `pooled`: keeps volumes in the btrfs pool, where they have `snapshots`. `links` own both.
 //! - `database_log`: keeps one directory of a pooled volume outside the pool, and makes each snapshot whole.
@@ -26,6 +28,9 @@ pub mod clear;
 mod copies;
 mod database_log;
 mod error;
+mod folder;
+mod folder_survey;
+mod folder_switch;
 mod history;
 mod host;
 mod images;
@@ -92,6 +97,8 @@ pub struct Volume {
     pub mountpoint: PathBuf,
     /// That directory is a subvolume of the btrfs pool.
     pub is_pooled: bool,
+    /// The path by which specs mount that directory, if it is a host folder.
+    pub folder: Option<PathBuf>,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Its options.
@@ -340,6 +347,9 @@ pub fn mount(dir: &Path, name: &str) -> Result<(), Error> {
     let volume = store::read(dir, name)?;
     let volume = volume.ok_or_else(|| Error::VolumeMissing { name: name.into() })?;
     let bad = |why: String| Error::BadVolume { name: name.into(), why };
+    if let Some(path) = &volume.folder {
+        return Err(bad(format!("it stands for a host folder: mount {} instead", path.display())));
+    }
     match options::mount_spec(&volume.options).map_err(bad)? {
         None if volume.is_pooled && !volume.mountpoint.is_dir() => {
             Err(bad("its pool is unavailable: `swarm doctor` says why".to_owned()))

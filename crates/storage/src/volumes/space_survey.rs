@@ -132,7 +132,10 @@ fn survey(dir: &Path, pool: &Pool, reserve: u64) -> Result<Survey, Error> {
     holders.push(unnamed(HolderKind::Volume, parents + staged));
     named += staged;
     let mut unmeasured = String::new();
-    for volume in store::list(dir)?.into_iter().filter(|it| it.options.is_empty()) {
+    for volume in store::list(dir)?
+        .into_iter()
+        .filter(|it| it.options.is_empty() && it.mountpoint.starts_with(dir))
+    {
         // Of a pooled volume, only the log is outside the pool.
         let folders = if volume.is_pooled {
             database_log::plain_folders(&dir.join(&volume.name)).map_err(Error::io(ACTION))?

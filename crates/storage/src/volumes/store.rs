@@ -18,6 +18,7 @@ use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{self, Kind};
 use swarm_types::object::volume::is_volume_name;
 
+use super::folder::Record;
 use super::links::{self, DATA};
 use super::{NewVolume, Volume, clear, database_log, options};
 use crate::volumes::Error;
@@ -128,11 +129,16 @@ pub fn read(dir: &Path, name: &str) -> Result<Option<Volume>, Error> {
         meta.labels.remove(ANONYMOUS_LABEL);
     }
     let subvolume = links::target(dir, &data(dir, name));
+    let record = Record::read(dir, name).map_err(Error::io("read a volume"))?;
+    let own = links::files(dir, &dir.join(name));
+    // While a folder gets another copy, a volume may have both a record and files of its own.
+    let in_folder = record.as_ref().filter(|_| !own.exists()).map(|it| it.real.clone());
     Ok(Some(Volume {
         name: name.into(),
         driver: DRIVER.into(),
         is_pooled: subvolume.is_some(),
-        mountpoint: subvolume.unwrap_or_else(|| data(dir, name)),
+        mountpoint: in_folder.unwrap_or(own),
+        folder: record.map(|it| it.path),
         labels: meta.labels,
         options: meta.options,
         created_at: UNIX_EPOCH + Duration::from_nanos(meta.created_at_ns),

@@ -54,6 +54,10 @@ faults! {
             => format!(
                 "volume {volume} is lost: {node} no longer has it, because it was deleted or the node left"
             );
+        /// The volume is a host folder that lacks its data: its disk isn't mounted, a database's folder is empty, or
+        /// another host has replaced its own.
+        FolderLost "volume_folder_lost" { volume: String, node: String, reason: String, remedy: Advice }
+            => format!("volume {volume} lacks its data on {node}: {reason}");
         /// A restore or an import into an empty volume failed, so tasks would start without their data.
         NotRestored "volume_not_restored"
             { volume: String, operation: String, cause: Box<OperationFault> }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use crate::database::is_auxiliary;
 use crate::spec::Annotations;
 use crate::spec::mount::{Mount, MountKind, clean_target};
 use crate::spec::service::{ServiceMode, ServiceSpec};
@@ -42,11 +43,23 @@ const SHARED_FILE_SYSTEMS: [&str; 11] = [
     "smb",
     "virtiofs",
 ];
+/// Programs behind FUSE that several nodes can mount.
+const SHARED_BY_FUSE: [&str; 9] =
+    ["ceph", "glusterfs", "juicefs", "lizardfs", "mfs", "rclone", "s3fs", "seaweedfs", "sshfs"];
 
 /// Whether several nodes can mount a file system of this type, as `mount -t` names it.
 #[must_use]
 pub fn is_shared_file_system(kind: &str) -> bool {
     SHARED_FILE_SYSTEMS.iter().any(|it| kind.starts_with(it))
+}
+
+/// As [`is_shared_file_system`], but only if the type proves it. A program behind FUSE may be local, as mergerfs is.
+#[must_use]
+pub fn is_on_several_hosts(kind: &str) -> bool {
+    match kind.strip_prefix("fuse.") {
+        Some(program) => SHARED_BY_FUSE.iter().any(|it| program.starts_with(it)),
+        None => is_shared_file_system(kind),
+    }
 }
 
 /// Whether a path belongs to the system of each node.
@@ -161,7 +174,7 @@ impl fmt::Display for HostFolder {
     }
 }
 
-/// The host folders of a service under the rules of `swarm up`.
+/// The host folders that can keep a service on one node.
 #[derive(Clone, Debug)]
 pub struct FolderUse<'s> {
     /// The stack of the service.
@@ -178,10 +191,13 @@ pub struct FolderUse<'s> {
     pub is_placed: bool,
     /// The service gets a [`FolderTie`]. Otherwise it only follows existing ones.
     pub needs_tie: bool,
+    /// It has Docker's rules, so only its data counts, and it is tied once a node has found that on a local disk.
+    pub follows_data: bool,
 }
 
 impl<'s> FolderUse<'s> {
-    /// `None` without host folders and devices, for a global service, and under Docker's rules.
+    /// `None` without host folders and devices, and for a global service. Under Docker's rules, also `None`
+    /// unless a single replica writes data.
     #[must_use]
     pub fn of_spec(spec: &'s ServiceSpec) -> Option<Self> {
         Self::new(&spec.annotations, &spec.task, spec.mode)
@@ -199,25 +215,46 @@ impl<'s> FolderUse<'s> {
             ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
             ServiceMode::Global | ServiceMode::GlobalJob => return None,
         };
+        let container = task.container()?;
         // The job of `swarm run --like` is attached, and lacks the labels of its service.
-        let container =
-            task.container().filter(|it| service.fields.compose_volumes || it.attached)?;
-        let mut folders: Vec<HostFolder> = HostFolder::all(task).collect();
+        let follows_data = !service.fields.compose_volumes && !container.attached;
+        if follows_data && (mode.is_job() || tasks > 1) {
+            return None;
+        }
+        let is_data = |it: &HostFolder| {
+            let image = container.image_metadata();
+            it.is_writable
+                && !is_auxiliary(&it.target)
+                && !service.fields.shares_folder(&it.target)
+                && image.is_none_or(|image| image.is_data_path(&it.target))
+        };
+        let mut folders =
+            Vec::from_iter(HostFolder::all(task).filter(|it| !follows_data || is_data(it)));
         folders.sort_by_key(|it| !it.is_writable);
         let constraints = task.placement.constraints.as_slice();
         let is_placed = task.placement.chooses_nodes();
         // A user who chooses nodes has checked that they have the devices.
-        if !is_placed {
+        if !is_placed && !follows_data {
             folders.extend(HostFolder::devices(service, task));
         }
         let is_only_writer = folders.first()?.is_writable && tasks <= 1;
         let is_disk = |it: &Mount| it.kind == MountKind::Volume && HostFolder::of(it).is_some();
         let needs_tie = !container.attached
+            && !follows_data
             && (!is_placed || is_only_writer || container.mounts.iter().any(is_disk));
         let stack = service.stack();
         let service = service.name.as_str();
         let image = container.image.as_str();
-        Some(Self { stack, service, image, constraints, folders, is_placed, needs_tie })
+        Some(Self {
+            stack,
+            service,
+            image,
+            constraints,
+            folders,
+            is_placed,
+            needs_tie,
+            follows_data,
+        })
     }
 
     /// The service's folder that must be on one node with `others`. A user who chooses nodes has put the

@@ -24,6 +24,7 @@ pub mod storage;
 pub mod task;
 pub mod user;
 pub mod volume;
+pub mod volume_folder;
 pub mod volume_image;
 pub mod volume_job;
 pub mod volume_operation;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::Meta;
 use super::lease::VolumeLease;
+use super::volume_folder::{ReportedFolder, VolumeFolder};
 use super::volume_image::{ImageGuard, ImageRecord};
 use super::volume_operation::{
     Operation, OperationKind, OperationPhase, ReleasePoint, VolumeActivity,
@@ -57,6 +58,8 @@ pub struct Volume {
     pub slot: u64,
     /// Path in the container of an anonymous volume that outlives its tasks; empty for others.
     pub anonymous_path: String,
+    /// The host folder that has its files; `None` if they are in the node's directory of volumes.
+    pub folder: Option<VolumeFolder>,
     /// The node of its copy; `None` before the first assignment, and for the scope `per-node`.
     pub node: Option<NodeId>,
     /// Host name of that node once it is removed from the cluster; empty before.
@@ -122,6 +125,7 @@ impl Volume {
             copy: self.copy.clone(),
             needs_pool: self.needs_pool(),
             log: self.policy().log.clone(),
+            folder: self.folder.clone(),
         })
     }
 
@@ -351,6 +355,8 @@ pub struct RequiredCopy {
     pub needs_pool: bool,
     /// The directory of a pooled copy that belongs outside the pool.
     pub log: Option<String>,
+    /// As [`Volume::folder`].
+    pub folder: Option<VolumeFolder>,
 }
 
 impl RequiredCopy {
@@ -395,6 +401,8 @@ pub struct ReportedVolume {
     pub missing_log: Option<String>,
     /// A busy directory that would be faster outside the pool. It is reported for one day.
     pub busy_log: Option<String>,
+    /// `None` unless its files are in a host folder.
+    pub folder: Option<ReportedFolder>,
     /// The images that ran on this copy.
     pub images: Vec<ImageRecord>,
 }
@@ -404,8 +412,17 @@ pub struct ReportedVolume {
 pub struct VolumeMount {
     /// Name of the volume, without placeholders.
     pub name: String,
-    /// Target of the mount as the spec has it, or the path of an image's `VOLUME`.
+    /// Target of the mount as the spec has it, or the path of an image's `VOLUME`. Empty for a host folder, which the
+    /// task mounts by its path.
     pub target: String,
+}
+
+impl VolumeMount {
+    /// For the volume of a host folder.
+    #[must_use]
+    pub const fn of_folder(name: String) -> Self {
+        Self { name, target: String::new() }
+    }
 }
 
 /// A volume of an assigned task.
@@ -420,6 +437,14 @@ pub struct TaskVolume {
     pub image_guard: Option<ImageGuard>,
     /// `None` unless the volume has automatic failover.
     pub lease: Option<VolumeLease>,
+}
+
+impl TaskVolume {
+    /// As [`Volume::folder`].
+    #[must_use]
+    pub fn folder(&self) -> Option<&VolumeFolder> {
+        self.copy.as_ref()?.folder.as_ref()
+    }
 }
 
 /// The labels of a mount that [`Volume::declared`] records: all but the bookkeeping of Docker and Swarm.
@@ -446,6 +471,7 @@ mod tests {
             copy,
             needs_pool: false,
             log: None,
+            folder: None,
         };
 
         for (mark, is_accepted) in [

@@ -119,6 +119,24 @@ impl Cluster {
         row.unwrap_or_else(|| panic!("no node {node}"))
     }
 
+    /// Starts a stopped node that sees `source` at `target`. So nodes can have different files at one path, as
+    /// separate hosts do.
+    ///
+    /// # Panics
+    ///
+    /// When the node does not start.
+    #[track_caller]
+    pub fn start_with_bind(&self, node: &str, source: &Path, target: &Path) {
+        let start = self.command(&["start", node]);
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--propagation=slave", "sh", "-c"]);
+        command.arg(r#"mount --bind "$0" "$1" && shift && exec "$@""#).arg(source).arg(target);
+        command.arg(start.get_program()).args(start.get_args());
+        command.envs(start.get_envs().filter_map(|(key, value)| Some((key, value?))));
+        let output = command.output().unwrap_or_else(|why| panic!("{why}"));
+        let _ = Ran::new(format!("start {node}"), &output).ok();
+    }
+
     /// The address of a node.
     ///
     /// # Panics

@@ -60,6 +60,12 @@ impl Disk {
         disk
     }
 
+    /// Where it is mounted.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.mount
+    }
+
     /// The bytes that its file system can hold.
     #[must_use]
     pub fn size(&self) -> u64 {

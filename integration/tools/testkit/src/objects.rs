@@ -86,6 +86,7 @@ pub fn volume(node: NodeId) -> Volume {
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        folder: None,
         declared: Default::default(),
         former_stacks: Vec::new(),
         images: Vec::new(),

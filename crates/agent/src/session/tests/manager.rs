@@ -218,6 +218,13 @@ impl Dispatcher for Desk {
         Err(Status::unimplemented("these tests have no volumes"))
     }
 
+    async fn report_folders(
+        &self,
+        _: Request<v1::ReportFoldersRequest>,
+    ) -> Answer<v1::ReportFoldersResponse> {
+        Err(Status::unimplemented("these tests have no volumes"))
+    }
+
     async fn report_requests(
         &self,
         _: Request<v1::ReportRequestsRequest>,

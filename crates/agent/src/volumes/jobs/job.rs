@@ -101,7 +101,11 @@ impl Job {
         let mut sources = Vec::new();
         for volume in &self.spec.volumes {
             let name = volume.name();
-            let mark = self.runtime().storage().reported_volume(name).await?.and_then(|it| it.mark);
+            let copy = self.runtime().storage().reported_volume(name).await?.unwrap_or_default();
+            // The backup of a database's emptied folder would become its newest one.
+            let mark =
+                copy.mark.filter(|_| copy.folder.is_none_or(|it| it.loss(|_| true).is_none()));
+            self.runtime().storage().check_copyable(name).await?;
             let is_current =
                 mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
             match self.runtime().storage().volume(name).await? {

@@ -77,6 +77,7 @@ async fn open(
         driver: String::new(),
         mountpoint,
         is_pooled: false,
+        folder: None,
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
         created_at: UNIX_EPOCH,

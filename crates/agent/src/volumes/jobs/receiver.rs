@@ -113,7 +113,7 @@ impl NodeVolumes {
             {
                 Ok(End { is_complete: true, ..End::default() })
             }
-            Step::Prepare(wanted) => prepare_folder(&staging, name, wanted).await,
+            Step::Prepare(wanted) => prepare_folder(&staging, volume, wanted).await,
             Step::ListSnapshots(_) => pooled.list().await,
             Step::OfferHistory(offer) => pooled.answer_offer(offer).await,
             Step::Snapshot(snapshot) => pooled.receive(snapshot, requests).await,
@@ -167,11 +167,11 @@ impl NodeVolumes {
 
 async fn prepare_folder(
     staging: &StagingDir,
-    name: &str,
+    volume: &Volume,
     Prepare { bytes, files, labels }: Prepare,
 ) -> Result<End, CopyFailure> {
-    let name = name.to_owned();
-    let folder = staging.stage(NewVolume { name, labels, ..NewVolume::default() }).await?;
+    let copy = NewVolume { name: copy_name(volume).to_owned(), labels, ..NewVolume::default() };
+    let folder = staging.stage_for(copy, volume.folder.clone()).await?;
     let present = swarm_storage::transfer::usage(&folder).await?;
     let bytes = bytes.saturating_sub(present.bytes);
     let files = files.saturating_sub(present.files);

@@ -13,6 +13,7 @@ use swarm_types::Volume;
 use swarm_types::fault::{CopyFault, JobFault};
 use swarm_types::history::SourceKind;
 use swarm_types::object::volume::ReportedVolume;
+use swarm_types::object::volume_folder::VolumeFolder;
 use swarm_types::object::volume_image::ImageRecord;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::object::volume_restore::Restore;
@@ -182,10 +183,10 @@ impl Part<'_> {
         let copy = self.new_copy(&BTreeMap::new()).await?;
         self.staging.discard(&copy.name).await?;
         if self.restore.needs_pool {
-            stage_pooled(self.staging, copy, bytes).await
-        } else {
-            stage_plain(self.staging, copy, bytes).await
+            return stage_pooled(self.staging, copy, bytes).await;
         }
+        stage_plain(self.staging, copy, self.volume.folder.clone().filter(|_| self.replaces), bytes)
+            .await
     }
 
     /// `saved_from` is the id of the volume that the `records` belong to.
@@ -247,7 +248,7 @@ async fn stage_pooled(
     match staging.stage_in_pool(volume.clone(), bytes).await {
         Err(Error::Pool(fault)) => {
             warn!(volume = volume.name, %fault, "restoring into a plain directory");
-            stage_plain(staging, volume, bytes).await
+            stage_plain(staging, volume, None, bytes).await
         }
         staged => Ok(staged?),
     }
@@ -256,9 +257,10 @@ async fn stage_pooled(
 async fn stage_plain(
     staging: &StagingDir,
     volume: NewVolume,
+    replaced: Option<VolumeFolder>,
     bytes: u64,
 ) -> Result<PathBuf, CopyFailure> {
-    let folder = staging.stage(volume).await?;
+    let folder = staging.stage_for(volume, replaced).await?;
     swarm_storage::transfer::check_space(&folder, Usage { bytes, files: 0 })?;
     Ok(folder)
 }

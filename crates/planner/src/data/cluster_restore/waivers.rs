@@ -47,11 +47,15 @@ pub fn constraints_to_waive(
     unmet
 }
 
-/// The host folders and `per-node` volumes of a service, which no backup has.
+/// The host folders and `per-node` volumes of a service that no backup has.
 #[must_use]
 pub fn unsaved_data(spec: &ServiceSpec, volumes: &[RecordedVolume<'_>]) -> Vec<String> {
-    let folders = HostFolder::all(&spec.task).map(|it| format!("folder {}", it.path));
     let own = volumes.iter().filter(|it| it.services.contains(&spec.annotations.name));
+    let saved = own.clone().map(|it| it.volume).filter(|it| it.activity.last_backup.is_some());
+    let stack = spec.annotations.stack();
+    let is_saved = |folder: &HostFolder| saved.clone().any(|it| it.holds(&folder.path, stack));
+    let folders = HostFolder::all(&spec.task).filter(|it| !is_saved(it));
+    let folders = folders.map(|it| format!("folder {}", it.path));
     let per_node = own.filter(|it| it.volume.scope == VolumeScope::PerNode);
     folders.chain(per_node.map(|it| format!("volume {}", it.volume.name()))).collect()
 }

@@ -309,6 +309,10 @@ fn is_mounted(
         // The node itself refuses while a container mounts the copy. It knows that before the managers.
         Referrer::Task(_) => return false,
     };
+    // A host folder stays when its volume is removed, so an earlier spec loses nothing.
+    if volume.is_some_and(|it| it.folder.is_some()) {
+        return matches!(referrer, Referrer::Service(_)) && mounter.has_volume(view, name, 1);
+    }
     // A copy that the managers don't track goes by its own name, in the first slot.
     let tracked_name = volume.map_or(name, |volume| volume.name());
     let slot = volume.map_or(1, |volume| volume.slot);

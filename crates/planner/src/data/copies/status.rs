@@ -47,9 +47,11 @@ impl VolumeState {
     const fn of(fault: &VolumeFault) -> Self {
         use VolumeFault::*;
         match fault {
-            NodeRemoved { .. } | CopyOutdated { .. } | CopyDeleted { .. } | NotRestored { .. } => {
-                Self::Lost
-            }
+            NodeRemoved { .. }
+            | FolderLost { .. }
+            | CopyOutdated { .. }
+            | CopyDeleted { .. }
+            | NotRestored { .. } => Self::Lost,
             ForeignCopy { .. } | SeveralCopies { .. } | NewerCopy { .. } | Unreported { .. } => {
                 Self::Conflict
             }
@@ -146,8 +148,7 @@ impl VolumeStatus {
         }
         let group = VolumeGroup::of(view, &self.volume);
         best_node_for(view, &group.services, |it| {
-            it.pool_fault(self.volume.name()).is_none()
-                && check_move(view, &group.services, it.id).is_ok()
+            it.pool_fault(self.volume.name()).is_none() && check_move(view, &group, it.id).is_ok()
         })
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn check(
     let names = Names { fork: stack, source };
     let mut copies = Vec::new();
     for original in originals {
-        let name = names.of_copy(&original);
+        let name = names.of_copy(view, &original);
         // Another copy of this fork, a volume of the cluster or a local volume on a node may have the name.
         let is_taken = copies.contains(&name)
             || view.volume_by_name(&name).is_some()
@@ -137,7 +137,7 @@ fn new_volume(
     request: &ForkRequest,
     original_name: &str,
 ) -> Volume {
-    let name = Names { fork: stack, source: &request.fork.source }.of_copy(original_name);
+    let name = Names { fork: stack, source: &request.fork.source }.of_copy(view, original_name);
     // The original may have been removed since its snapshot. The copy then gets the defaults.
     let original = view.volume_by_name(original_name);
     let mut labels = BTreeMap::new();

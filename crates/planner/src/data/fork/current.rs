@@ -40,7 +40,7 @@ pub(crate) fn choose(
     view: &Snapshot,
     names: Names<'_>,
 ) -> Result<(Vec<RestoreSource>, Vec<String>), OperationFault> {
-    let is_needed = |original: &str| is_mounted(view, names.fork, &names.of_copy(original));
+    let is_needed = |original: &str| is_mounted(view, names.fork, &names.of_copy(view, original));
     let mut sources = Vec::new();
     let mut left_out = Vec::new();
     for volume in volumes(view, names.source) {
@@ -118,11 +118,12 @@ pub(super) fn bound_folder(mount: &Mount) -> Option<String> {
     (!is_socket(&path)).then_some(path)
 }
 
-/// The stack's volumes that have one copy with data, sorted by name.
+/// The stack's volumes that have one copy with data, sorted by name. Host folders are copied by their paths.
 fn volumes<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Volume> {
     let mut volumes: Vec<&Volume> = view.volumes().map(AsRef::as_ref).collect();
     volumes.retain(|volume| {
-        volume.stack == stack && volume.scope == VolumeScope::Single && volume.copy.has_data()
+        let has_one_copy = volume.scope == VolumeScope::Single && volume.copy.has_data();
+        volume.stack == stack && has_one_copy && volume.folder.is_none()
     });
     volumes.sort_by(|left, right| left.name().cmp(right.name()));
     volumes

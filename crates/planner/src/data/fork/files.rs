@@ -19,7 +19,7 @@ use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{StackNetwork, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::volume_names::{PLACEHOLDER, SLOT};
+use swarm_types::volume_names::{PLACEHOLDER, SLOT, folder_volume_name};
 
 use super::names::Names;
 use super::refusal::ForkRefusal;
@@ -220,7 +220,7 @@ impl<'a> Rewrite<'a> {
     fn replace_bind(&self, mount: &mut Mount) {
         let Some(path) = current::bound_folder(mount) else { return };
         for folder in Path::new(&path).ancestors() {
-            let copy = self.names.of_copy(&folder.to_string_lossy());
+            let copy = folder_volume_name(self.names.fork, &folder.to_string_lossy());
             if !self.volumes.contains(&copy) {
                 continue;
             }

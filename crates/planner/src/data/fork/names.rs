@@ -1,7 +1,8 @@
 //! The names of a fork's objects. Each begins with the fork's name, also where the files give a fixed one.
 
+use swarm_state::Snapshot;
 use swarm_types::names::{has_better_claim, has_stack_prefix};
-use swarm_types::volume_names::folder_copy_name;
+use swarm_types::volume_names::folder_volume_name;
 
 /// Translates names between a fork and its source.
 #[derive(Clone, Copy)]
@@ -21,9 +22,11 @@ impl Names<'_> {
     }
 
     /// The fork's volume for a volume of the source, or for the path of a host folder.
-    pub(super) fn of_copy(self, original: &str) -> String {
+    pub(super) fn of_copy(self, view: &Snapshot, original: &str) -> String {
+        let folder = view.volume_by_name(original).and_then(|it| it.folder.as_ref());
+        let original = folder.map_or(original, |it| &it.path);
         if original.starts_with('/') {
-            folder_copy_name(self.fork, original)
+            folder_volume_name(self.fork, original)
         } else {
             self.in_fork(original)
         }

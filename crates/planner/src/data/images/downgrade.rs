@@ -9,6 +9,7 @@ use swarm_state::Snapshot;
 use swarm_types::database::is_auxiliary;
 use swarm_types::image::{ImageRef, distinctive, program_name};
 use swarm_types::object::deployment::rollback_arguments;
+use swarm_types::object::folder::HostFolder;
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
@@ -20,6 +21,7 @@ use super::{may_have_opened_data, refused_task};
 use crate::data::policy::history::period;
 use crate::data::writers::{Data, written};
 use crate::facts::known_image::{has_data_path, known_image};
+use crate::facts::mounts::Mounter;
 use crate::facts::stack::revision_with_image;
 
 /// A tag with a longer number is a commit or a timestamp.
@@ -45,7 +47,11 @@ impl<'a> Downgrade<'a> {
         let name = wanted.annotations.name.as_str();
         let present = view.service_by_name(name).map(AsRef::as_ref);
         let all = database_files(view, present, wanted);
-        if all.iter().any(|it| matches!(it, Data::Volume(name) if restored.contains(name))) {
+        let is_restored = |data: &Data| match data {
+            Data::Volume(name) => restored.contains(name),
+            _ => volume_of(view, wanted, data).is_some_and(|it| restored.contains(it.name())),
+        };
+        if all.iter().any(is_restored) {
             return None;
         }
         let found = |data, newer, writer| Some(Self { view, wanted, data, newer, writer });
@@ -56,7 +62,7 @@ impl<'a> Downgrade<'a> {
             return found(data, &record.image, &record.writer);
         }
         for data in all {
-            let volume = volume_of(view, &data);
+            let volume = volume_of(view, wanted, &data);
             if volume.is_some_and(|it| it.copy == CurrentCopy::Empty) {
                 continue;
             }
@@ -114,7 +120,7 @@ impl<'a> Downgrade<'a> {
     }
 
     fn data_advice(&self) -> String {
-        let volume = volume_of(self.view, &self.data);
+        let volume = volume_of(self.view, self.wanted, &self.data);
         let stack = self.wanted.annotations.stack();
         if !stack.is_empty() && volume.is_some_and(|it| period(self.view, it).is_some()) {
             let revision = revision_with_image(self.view, stack, self.wanted);
@@ -158,11 +164,15 @@ fn database_files(view: &Snapshot, present: Option<&Service>, spec: &ServiceSpec
     writes.into_keys().collect()
 }
 
-fn volume_of<'v>(view: &'v Snapshot, data: &Data) -> Option<&'v Volume> {
-    match data {
-        Data::Volume(name) => view.volume_by_name(name).map(|it| &**it),
-        Data::Unmanaged(_) | Data::Path(_) => None,
+/// The volume with that data of the spec.
+fn volume_of<'v>(view: &'v Snapshot, spec: &ServiceSpec, data: &Data) -> Option<&'v Volume> {
+    if let Data::Volume(name) = data {
+        return view.volume_by_name(name).map(|it| &**it);
     }
+    let mut mounts = spec.task.container()?.mounts.iter();
+    let folder = HostFolder::of(mounts.find(|it| Data::untracked(it).as_ref() == Some(data))?)?;
+    let volumes = Mounter::of_spec(ServiceId::MIN, spec).folder_volumes(view);
+    volumes.into_iter().find(|it| it.holds(&folder.path, spec.annotations.stack()))
 }
 
 /// When a restore or an import last replaced the volume's files.

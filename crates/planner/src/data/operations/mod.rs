@@ -55,6 +55,7 @@ pub use start::{OperationRequest, start_operation};
 pub(crate) use timer::last_failure;
 
 use super::copies::standby::affected_by;
+use super::policy::folders;
 use crate::data::operations::refusal::OperationRefusal;
 use crate::plan::builder::PlanBuilder;
 use running::{Running, Step, VolumeDecision};
@@ -91,6 +92,7 @@ pub(crate) fn plan(
     let now = builder.now;
     let mut to_plan = ids.clone();
     to_plan.extend(affected_by(view, ids));
+    to_plan.extend(folders::affected_by(view, ids));
     // The objects that earlier decisions in this plan expect to be unchanged.
     let mut claimed = BTreeSet::new();
     let mut wakes = Vec::new();
@@ -133,5 +135,6 @@ fn next_step(builder: &mut PlanBuilder<'_>, volume: &Volume, add_specs: AddSpecs
     step.or_else(|| point_repeat::step(builder, volume))
         .or_else(|| release_point::step(builder, volume))
         .or_else(|| failover::automatic::step(builder, volume))
+        .or_else(|| folders::follow_stack(view, volume).map_or(Step::Wait(None), Step::Decide))
         .or_else(|| timer::step(builder, volume))
 }

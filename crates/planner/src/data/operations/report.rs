@@ -211,7 +211,7 @@ fn await_others(running: &Running<'_>, part: &Running<'_>, result: &PhaseResult)
 /// Checks that the whole group arrives on the target, and that its services can run there. They may have changed
 /// since the move began.
 fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFault> {
-    let group = VolumeGroup::of(view, running.first);
+    let group = VolumeGroup::whole(view, running.first);
     let arrives = |volume: &Volume| {
         volume.node == Some(running.operation.node)
             || running.volumes.iter().any(|(it, _)| it.id == volume.id)
@@ -368,6 +368,7 @@ fn restored_volume(
         declared: Default::default(),
         former_stacks: Vec::new(),
         anonymous_path: String::new(),
+        folder: None,
         images: Vec::new(),
         node: Some(operation.node),
         removed_hostname: String::new(),

@@ -344,7 +344,7 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
         if volume.node == Some(node) {
             continue;
         }
-        let group = VolumeGroup::of(&after, volume);
+        let group = VolumeGroup::whole(&after, volume);
         // Volumes that a task mounts together must end up on the same node.
         if let Some(other) =
             group.volumes.iter().find(|member| node_afterwards(member) != Some(node))

@@ -349,7 +349,8 @@ pub(super) fn check<'v>(
         return Err(OperationFault::PerNode { volume: name.to_owned() });
     }
     check_repository(view, request)?;
-    let mut group = VolumeGroup::of(view, volume);
+    let mut group =
+        if kind == Move { VolumeGroup::whole(view, volume) } else { VolumeGroup::of(view, volume) };
     let mut warnings = Vec::new();
     if kind == Move && request.node.is_some() {
         // A restore or an adoption on another node can split a group. A move joins it again, and leaves out
@@ -553,7 +554,7 @@ fn target(
         return check_target(view, group, node).map(|()| node);
     }
     let can_receive = |node: &Node| node.id != source.id && node.peer_addr().is_some();
-    let services_can_follow = |node: &Node| check_move(view, &group.services, node.id).is_ok();
+    let services_can_follow = |node: &Node| check_move(view, group, node.id).is_ok();
     let rank_of = |node: &Node| Rank::of(view, volume, node);
     // The best rank comes first. Among the nodes of one rank, the services' placement decides.
     for rank in BTreeSet::from_iter(view.nodes().map(|node| rank_of(node))) {
@@ -566,7 +567,7 @@ fn target(
     }
     // No node fits. If a host folder or a device ties a service to its node, return that more specific fault.
     for node in view.nodes().filter(|node| node.takes_tasks() && can_receive(node)) {
-        check_move(view, &group.services, node.id)?;
+        check_move(view, group, node.id)?;
     }
     Err(OperationFault::NoTarget { volumes: group.names() })
 }

@@ -68,7 +68,7 @@ fn choose_volumes<'v>(
         if point.has(volume) {
             continue;
         }
-        match omission(view, stack, volume) {
+        match omission(view, request, volume) {
             Some(why) => omitted.push((volume, why)),
             None => point.add(&check(view, volume, request, now)?),
         }
@@ -104,11 +104,14 @@ fn volumes_of<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Volume> {
 }
 
 /// Why a request for the stack leaves the volume out; `None` if it doesn't.
-fn omission(view: &Snapshot, stack: &str, volume: &Volume) -> Option<&'static str> {
+fn omission(view: &Snapshot, request: &OperationRequest, volume: &Volume) -> Option<&'static str> {
+    let stack = request.stack.as_str();
     // A stack without any services still gets its volumes saved, although nothing mounts them.
     let is_deployed = view.services_in(stack).next().is_some();
     if volume.stack != stack {
         Some("it doesn't belong to this stack")
+    } else if volume.folder.is_some() && request.by_deployer {
+        Some("only an admin saves a host folder")
     } else if volume.scope == VolumeScope::PerNode {
         Some("it has a copy on each node")
     } else if !volume.copy.has_data() {

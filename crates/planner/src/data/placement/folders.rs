@@ -1,4 +1,4 @@
-//! Keeps the services of `swarm up` with their host folders and devices.
+//! Keeps services with their host folders and devices: all of them under `swarm up`, and those with data elsewhere.
 //!
 //! A tie ([`FolderTie`]) is the stored record of the node that has a service's folders. That node is the
 //! service's home. A service can have a provisional home before its tie is written.
@@ -16,8 +16,11 @@ use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::volume_policy::SHARED_FOLDERS_LABEL;
 use swarm_types::{Node, NodeId, Service, Task, TaskState, Template};
 
+use super::folder_volumes;
+use super::group::VolumeGroup;
 use super::members::slot_numbers;
 use crate::data::refusal::VolumeRefusal;
 use crate::facts::constraint;
@@ -36,6 +39,8 @@ pub(crate) struct Home<'v> {
     mount: HostFolder,
     /// The constraints of the service exclude the node.
     is_excluded: bool,
+    /// As [`FolderUse::follows_data`].
+    follows_data: bool,
 }
 
 /// Tells whether a node may get tasks of the service, by its tie or else its constraints.
@@ -91,6 +96,7 @@ impl<'v> Home<'v> {
             service: user.service.to_owned(),
             mount: user.shared(recorded).or(user.folders.first())?.clone(),
             is_excluded: node.is_some_and(|it| !constraint::met(user.constraints, it)),
+            follows_data: user.follows_data,
         })
     }
 
@@ -100,7 +106,14 @@ impl<'v> Home<'v> {
 
     /// How a user moves the service to another node, without its folder or device.
     fn way_out(&self) -> Remedy {
-        let run = format!("run `swarm up --move-without-data {}=NODE`", self.service);
+        let run = if self.follows_data {
+            format!(
+                "give service {} the label {SHARED_FOLDERS_LABEL}={}",
+                self.service, self.mount.target
+            )
+        } else {
+            format!("run `swarm up --move-without-data {}=NODE`", self.service)
+        };
         if self.mount.is_device {
             return Remedy::harmless(format!("to use another node's device, {run}"));
         }
@@ -242,7 +255,11 @@ pub(crate) fn narrow(
     slot: u64,
     rule: VolumeRule,
 ) -> VolumeRule {
-    let Some(home) = use_of(view, template).and_then(|it| Home::of(view, &it)) else { return rule };
+    let home = use_of(view, template).and_then(|it| Home::of(view, &it));
+    if let Some(fault) = folder_volumes::obstacle(view, template, home.as_ref()) {
+        return VolumeRule::Blocked(fault);
+    }
+    let Some(home) = home else { return rule };
     match rule {
         VolumeRule::Blocked(reason) => VolumeRule::Blocked(reason),
         // Its volumes are on another node than its folders.
@@ -444,15 +461,24 @@ fn separate_folder(view: &Snapshot, service: &Service) -> Option<String> {
     None
 }
 
-/// Checks that the services of a volume can follow it to `target`.
+/// Checks that the services of a group can follow its volumes to `target`.
 pub(crate) fn check_move(
     view: &Snapshot,
-    services: &[(&Service, u64)],
+    group: &VolumeGroup<'_>,
     target: NodeId,
 ) -> Result<(), OperationFault> {
-    let mut homes = services.iter().filter_map(|(it, _)| Home::of_spec(view, &it.spec));
-    let Some(home) = homes.find(|it| !it.is(target)) else { return Ok(()) };
-    let Home { service, mount, host, .. } = home;
+    let mut users = group.services.iter().filter_map(|(it, _)| FolderUse::of_spec(&it.spec));
+    let held = users.find_map(|user| {
+        let home = Home::of(view, &user).filter(|it| !it.is(target))?;
+        let arrives = |folder: &HostFolder| {
+            let mut volumes = view.folder_volumes(&folder.path, user.stack).into_iter();
+            volumes.any(|it| {
+                it.node == Some(target) || group.volumes.iter().any(|own| own.id == it.id)
+            })
+        };
+        Some(Home { mount: user.folders.iter().find(|it| !arrives(it))?.clone(), ..home })
+    });
+    let Some(Home { service, mount, host, .. }) = held else { return Ok(()) };
     let node = node_name(view, target);
     Err(if mount.is_device {
         OperationFault::DeviceTied { service, device: mount.path, home: host, node }

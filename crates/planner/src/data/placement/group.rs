@@ -26,9 +26,20 @@ pub(crate) struct VolumeGroup<'v> {
 }
 
 impl<'v> VolumeGroup<'v> {
+    /// The volumes that are saved together. Host folders form groups of their own: they cannot be in the pool, and a
+    /// large one must not cost a volume its backup.
+    pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
+        Self::among(view, volume, &|other| other.folder.is_some() == volume.folder.is_some())
+    }
+
+    /// The volumes and host folders that move together.
+    pub(crate) fn whole(view: &'v Snapshot, volume: &'v Volume) -> Self {
+        Self::among(view, volume, &|_| true)
+    }
+
     /// Follows the volume to the slots that mount it, and those to their other volumes, until nothing is added.
     /// Reads only the services that may mount its volumes, with their primaries and sidecars.
-    pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
+    fn among(view: &'v Snapshot, volume: &'v Volume, counts: &dyn Fn(&Volume) -> bool) -> Self {
         let mut volumes = BTreeMap::from([(volume.name(), volume)]);
         let mut services = BTreeMap::new();
         let mut examined = BTreeSet::new();
@@ -46,7 +57,7 @@ impl<'v> VolumeGroup<'v> {
             // A slot that mounts this volume joins the group, with all of its volumes.
             let mounts_it = |slot: &mut Slot<'v>| slot.volumes.iter().any(|own| own.name() == name);
             for slot in outside.extract_if(.., mounts_it) {
-                for mounted in slot.volumes {
+                for mounted in slot.volumes.into_iter().filter(|it| counts(it)) {
                     if volumes.insert(mounted.name(), mounted).is_none() {
                         unvisited.push(mounted.name());
                     }
@@ -157,9 +168,10 @@ fn slots_with_volumes<'v>(view: &'v Snapshot, service: &'v Service, also: u64) -
     let family = sidecars::family(view, service);
     let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();
     let in_use = slot_numbers(view, service.id, &service.spec, tasks);
+    let folders = Vec::from_iter(mounters.iter().flat_map(|mounter| mounter.folder_volumes(view)));
     let mut slots = Vec::new();
     for slot in BTreeSet::from_iter(in_use.iter().copied().chain([also])) {
-        let mut volumes: Vec<&Volume> = Vec::new();
+        let mut volumes = folders.clone();
         for mount in mounters.iter().flat_map(|mounter| mounter.in_slot(view, slot)) {
             if let Some(volume) = view.volume_by_name(&mount.name)
                 && volume.scope == VolumeScope::Single

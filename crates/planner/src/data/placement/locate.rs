@@ -110,6 +110,7 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
     check_pool(view, volume, node)?;
     let reported = node.volume(name);
     if reported.is_some_and(|copy| volume.is_current_copy(id, name, copy.mark)) {
+        check_folder(view, volume, node)?;
         return Ok(node);
     }
     match &volume.copy {
@@ -117,6 +118,8 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
         CurrentCopy::Initial | CurrentCopy::Empty => Ok(node),
         // A copy that is about to be adopted still has its own name.
         CurrentCopy::Adopted(source) if node.volume(source).is_some() => Ok(node),
+        // The node has yet to mark a host folder.
+        CurrentCopy::Adopted(source) if source == name && volume.folder.is_some() => Ok(node),
         // The node has a copy of that name, but not the recorded one.
         CurrentCopy::Recorded { .. } if reported.is_some() => Err(VolumeFault::CopyOutdated {
             volume: name.to_owned(),
@@ -129,6 +132,33 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
             remedy: loss_advice(view, volume),
         }),
     }
+}
+
+/// Fails if the node has the mark of a host folder, but not its files.
+fn check_folder(view: &Snapshot, volume: &Volume, node: &Node) -> Result<(), VolumeFault> {
+    let name = volume.name();
+    // A user has chosen this copy, and the node is about to mark it.
+    if !matches!(volume.copy, CurrentCopy::Recorded { .. }) {
+        return Ok(());
+    }
+    let folder = node.volume(name).and_then(|it| it.folder.as_ref());
+    let Some(reason) = folder.and_then(|it| it.loss(|server| view.service(&server).is_some()))
+    else {
+        return Ok(());
+    };
+    let host = hostname(node);
+    let others = [
+        Recovery::of(view, volume).map(|it| it.remedy(view, volume)),
+        Some(Remedy::losing(
+            Loss::VolumeData,
+            format!("use the folder as it is with `swarm volume adopt {name} {host}`"),
+            "its services run without the files that it lacks",
+        )),
+    ];
+    let remedies =
+        [Remedy::harmless("bring its files back")].into_iter().chain(others.into_iter().flatten());
+    let remedy = Advice::of(remedies);
+    Err(VolumeFault::FolderLost { volume: name.to_owned(), node: host.to_owned(), reason, remedy })
 }
 
 /// What to do if the current copy is gone: use other data, or start empty.

@@ -6,6 +6,7 @@
 //!
 //! A member here is one service of such a group. A [`Tie`] tells the user what keeps a task on a node.
 
+pub(crate) mod folder_volumes;
 pub(crate) mod folders;
 pub(crate) mod group;
 pub(crate) mod locate;

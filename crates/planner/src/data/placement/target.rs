@@ -73,7 +73,7 @@ pub(crate) fn check_host(
             remedy: activation(view, node).into(),
         });
     }
-    check_move(view, &group.services, id)?;
+    check_move(view, group, id)?;
     match group_refusal(view, &mut NodeSet::of(view), &group.services, node) {
         Some((service, filter)) => Err(OperationFault::TargetUnfit {
             node: host(),

@@ -138,6 +138,7 @@ pub(crate) fn blank_volume(id: VolumeId, annotations: Annotations, stack: &str) 
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        folder: None,
         images: Vec::new(),
         node: None,
         removed_hostname: String::new(),

@@ -39,8 +39,8 @@ pub(crate) struct Declarer<'a> {
 /// The new declaration of a tracked volume.
 pub(crate) struct Declaration<'v> {
     pub(crate) volume: &'v Volume,
-    stack: String,
-    labels: Labels,
+    pub(super) stack: String,
+    pub(super) labels: Labels,
 }
 
 impl Declarer<'_> {

@@ -59,6 +59,9 @@ pub fn update_labels(
     check_fork(view, volume, &annotations)?;
 
     let policy = &annotations.fields.policy;
+    if volume.folder.is_some() && (policy.needs_pool() || policy.is_shared) {
+        return Err(VolumeRefusal::FolderLabel { volume: name.to_owned() });
+    }
     check_verify(name, &volume.stack, policy)?;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
         warnings.extend(missing_repository(view, name, policy).map(|fault| fault.with_advice()));

@@ -6,6 +6,7 @@
 pub(crate) mod backup_hook;
 pub(crate) mod creation;
 pub(crate) mod declaration;
+pub(crate) mod folders;
 pub(crate) mod history;
 pub(crate) mod history_status;
 pub(crate) mod labels;

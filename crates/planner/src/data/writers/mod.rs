@@ -110,13 +110,29 @@ impl fmt::Display for Data {
 }
 
 /// Why no snapshot or backup has the data of [`untracked_in`].
-pub(crate) const WHY_UNTRACKED: &str = "Swarm cannot copy host folders or volumes with options";
+pub(crate) const WHY_UNTRACKED: &str = "Swarm copies only folders of data on one node's own disks";
 
-/// The host folders and the volumes with options to which a stack's services write.
+/// The data without a volume to which a stack's services write.
 pub(crate) fn untracked_in(view: &Snapshot, stack: &str) -> BTreeSet<Data> {
-    let containers = view.services_in(stack).filter_map(|it| it.spec.task.container());
+    view.services_in(stack).flat_map(|service| untracked_of(view, service)).collect()
+}
+
+/// The host paths without a volume, and the volumes with options, to which a service writes.
+pub(crate) fn untracked_of(view: &Snapshot, service: &Service) -> BTreeSet<Data> {
+    let stack = service.spec.annotations.stack();
+    let mut volumes = Mounter::of_service(service).folder_volumes(view);
+    // Its tasks on other nodes have other files at that path.
+    volumes.retain(|volume| {
+        let mut wanted =
+            view.tasks_of_service(&service.id).filter(|it| it.wanted() && it.may_run());
+        wanted.all(|task| task.node.is_none() || task.node == volume.node)
+    });
+    let has_volume = |mount: &Mount| {
+        HostFolder::of(mount).is_some_and(|it| volumes.iter().any(|own| own.holds(&it.path, stack)))
+    };
+    let mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
     let mut all = BTreeSet::new();
-    for mount in containers.flat_map(|it| &it.mounts).filter(|it| !it.read_only) {
+    for mount in mounts.filter(|it| !it.read_only && !has_volume(it)) {
         let source = &mount.source;
         all.extend(Data::at(mount, source));
         // The mount of an external volume doesn't show its options.

@@ -23,6 +23,7 @@ use swarm_types::object::storage::Storage;
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
+use swarm_types::object::volume_folder::{ReportedFolder, VolumeFolder};
 use swarm_types::object::volume_image::*;
 use swarm_types::object::volume_operation::*;
 use swarm_types::object::volume_restore::{Restore, StackRestore};
@@ -153,7 +154,7 @@ fields! {
     Config { id, meta, spec }
     Volume {
         id, meta, annotations, stack, scope, slot, anonymous_path, node, removed_hostname,
-        generation, copy, images, activity, declared, former_stacks
+        generation, copy, images, activity, declared, former_stacks, folder
     }
     Deployment {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
@@ -201,8 +202,10 @@ fields! {
     LostWrites { node, since, until }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
-    RequiredCopy { volume, generation, copy, needs_pool, log }
-    ReportedVolume { name, is_unmanaged, stack, scope, mark, images, has_container_writer, announced_pause, is_pooled, is_empty, log, log_damage, missing_log, busy_log }
+    RequiredCopy { volume, generation, copy, needs_pool, log, folder }
+    VolumeFolder { path, mount }
+    ReportedFolder { mount, is_unmounted, emptied_under }
+    ReportedVolume { name, is_unmanaged, stack, scope, mark, images, has_container_writer, announced_pause, is_pooled, is_empty, log, log_damage, missing_log, busy_log, folder }
     VolumeMount { name, target }
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }

@@ -150,6 +150,7 @@ pub(super) async fn choose(
 fn consequence(cluster: &ClusterVolumes, name: &str) -> &'static str {
     match cluster.volume(name) {
         None => "the files on its server or device stay",
+        Some(it) if it.volume.folder.is_some() => "Swarm forgets it, and the host folder stays",
         Some(it) if it.history.is_some() => "its history stays until it expires",
         Some(it) if it.volume.activity.last_backup.is_some() => "only its backups stay",
         Some(_) => "its data is deleted permanently",

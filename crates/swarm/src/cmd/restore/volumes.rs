@@ -54,8 +54,10 @@ pub(super) async fn restore(
     let mut failed = Vec::new();
     let mut listing = list(root, newest, &volumes, &mut failed).await?;
     listing.owner.clone_from(&restored.cluster);
-    let plan = plan_restore(&records, &listing, written_at, client.info().await?.is_drill);
+    let mut plan = plan_restore(&records, &listing, written_at, client.info().await?.is_drill);
     let find = |name: &str| volumes.iter().find(|it| it.volume.name() == name);
+    // A host folder takes its services to this node, which their other volumes then follow.
+    plan.sort_by_key(|planned| find(planned.name).is_none_or(|it| it.volume.folder.is_none()));
     let is_due =
         plan.iter().any(|it| find(it.name).is_none_or(|it| !has_new_copy(&it.volume, point)));
     let nodes = client.nodes(Linearizable).await?.value;

@@ -42,6 +42,7 @@ const LOCAL: ListKind = ListKind {
         ("Progress", "PROGRESS"),
         ("Left", "LEFT"),
         ("ForkOf", "FORK OF"),
+        ("Folder", "FOLDER"),
         ("Links", "LINKS"),
         ("Labels", "LABELS"),
     ],
@@ -54,7 +55,7 @@ const CLUSTER: ListKind = ListKind {
     ..LOCAL
 };
 /// Columns that appear only if a volume has a value for them.
-const OPTIONAL: &[&str] = &["History", "Standby", "Pool", "Progress", "Left", "ForkOf"];
+const OPTIONAL: &[&str] = &["History", "Standby", "Pool", "Progress", "Left", "ForkOf", "Folder"];
 const BLANK: &str = "-";
 
 #[derive(clap::Args, Debug)]
@@ -62,7 +63,7 @@ const BLANK: &str = "-";
     after_help = "HISTORY is how long snapshots are kept; `swarm volume snapshots` lists them.
 STANDBY is the age of the standby copy. POOL is the use of the node's whole pool, out of the size
 to which it can grow. PROGRESS shows a running operation. FORK OF is the source of a fork's data.
-These columns appear only when needed.
+FOLDER is the path of a host folder. These columns appear only when needed.
 
 Examples:
   swarm volume ls
@@ -99,6 +100,8 @@ struct Entry {
     left: Option<String>,
     /// The source of the fork that has or had the volume.
     fork_of: Option<String>,
+    /// The path of a host folder.
+    folder: Option<String>,
 }
 
 /// The volumes of the nodes that have answered.
@@ -191,11 +194,16 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         progress: progress(tracked),
         left: None,
         fork_of: fork_of(tracked),
+        folder: folder(tracked),
     }
 }
 
 fn fork_of(tracked: &ClusterVolume) -> Option<String> {
     tracked.volume.annotations.fields.fork.as_ref().map(|fork| fork.source.clone())
+}
+
+fn folder(tracked: &ClusterVolume) -> Option<String> {
+    tracked.volume.folder.as_ref().map(|it| it.path.clone())
 }
 
 fn backup_age(volume: &Volume, now: Timestamp) -> Option<String> {
@@ -241,6 +249,7 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
     Entry {
         left: owner.map(|it| it.volume.why_left(&volume.name, volume.mark)),
         fork_of: owner.or(tracked).and_then(fork_of),
+        folder: used.and_then(folder),
         pool: cluster.node(node).and_then(|it| pool_of(it, &volume.name)).map(pool_use),
         volume,
         scope: tracked.map_or("local", |it| it.volume.scope.as_str()),
@@ -279,6 +288,7 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
             ("Progress", cell(entry.progress)),
             ("Left", cell(entry.left)),
             ("ForkOf", cell(entry.fork_of)),
+            ("Folder", cell(entry.folder)),
             ("Links", volume.containers.to_string()),
         ]);
         row.labels(&volume.labels)

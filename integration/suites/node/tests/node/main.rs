@@ -19,6 +19,7 @@ mod expired;
 mod figures;
 mod firewall;
 mod floods;
+mod folders;
 mod formats;
 mod full;
 mod growth;

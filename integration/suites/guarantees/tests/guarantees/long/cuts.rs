@@ -5,6 +5,7 @@
 //! processes of a node, and its volumes lose what was not synced.
 
 mod cut;
+mod folders;
 mod ledger;
 mod operation;
 mod rig;

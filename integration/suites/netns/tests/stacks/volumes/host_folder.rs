@@ -1,12 +1,13 @@
-//! The `VOLUME` of PostgreSQL's image protects its data on storage that has no image records.
+//! PostgreSQL in a host folder, which the `VOLUME` of its image protects.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use mkimage::{App, Config, Format, Image, Layers};
 use netns_test::Cluster;
+use node_test::until;
 
-use super::Rig;
+use super::{Rig, other_worker};
 use crate::files::Folder;
 
 const SHOP: &str = r#"
@@ -87,4 +88,62 @@ fn older_postgres_returns_to_its_host_folder_only_if_a_downgrade_is_allowed() {
 
     rig.folder.write("replicas.yaml", REPLICAS);
     rig.refuses("up -f replicas.yaml", "max_replicas_per_node: 1");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn story_stack_deploy_keeps_postgres_with_its_folder_and_moves_both() {
+    let cluster = Cluster::up(2);
+    load(&cluster, 1, "exec start-postgres");
+    let rig = Rig { folder: Folder::new(&cluster, "m1"), cluster };
+    let disk = rig.folder.path("disk");
+    let data = |node: &str| rig.folder.path(node).join("pg");
+    fs::create_dir(&disk).unwrap();
+    for node in ["w1", "w2"] {
+        fs::create_dir_all(data(node)).unwrap();
+        fs::set_permissions(data(node), fs::Permissions::from_mode(0o777)).unwrap();
+        let _ = rig.cluster.dev(&["kill", "--all", node]).ok();
+        rig.cluster.start_with_bind(node, &rig.folder.path(node), &disk);
+    }
+    let placed =
+        "restart_policy: {delay: 100ms}\n      placement: {constraints: [node.role==worker]}";
+    let compose = SHOP.replace("name: shop\n", "").replace("./pg", "./disk/pg");
+    let compose = compose.replace("$TAG", "1").replace("$MONITOR", "100ms");
+    rig.folder.write("stack.yaml", &compose.replace("restart_policy: {delay: 1h}", placed));
+    rig.run("stack deploy --detach=false -c stack.yaml shop");
+    let sql = |statement: &str| {
+        until(statement, || {
+            match rig.folder.swarm(&["exec", "shop_db.1", "psql", "-Atc", statement]) {
+                ran if ran.code == Some(0) => Ok(ran.ok().to_owned()),
+                ran => Err(format!("{ran}{}", rig.swarm("ps --no-trunc"))),
+            }
+        })
+    };
+    let _ = sql("CREATE TABLE orders AS SELECT 7 AS id");
+    let volume = rig.swarm("volume ls --quiet").ok().to_owned();
+    let first = rig.swarm("volume ls --format {{.Node}}").ok().to_owned();
+    let second = other_worker(&first);
+
+    let _ = rig.cluster.dev(&["partition", &first]).ok();
+
+    rig.shows("ps --no-trunc", &format!("ties service shop_db to {first}"));
+    rig.shows("doctor", &volume);
+    assert!(rig.cluster.tasks(second).is_empty());
+    let _ = rig.cluster.dev(&["heal"]).ok();
+    rig.shows("volume ls --format {{.State}}", "ready");
+    assert_eq!(sql("SELECT id FROM orders"), "7");
+
+    let stranger = data(second).join("notes");
+    fs::write(&stranger, "mine").unwrap();
+    rig.refuses(&format!("volume move {volume} {second}"), "has files on this host");
+    fs::remove_file(stranger).unwrap();
+    for (node, id) in [(second, "8"), (&first, "9")] {
+        let _ = sql(&format!("UPDATE orders SET id = {id}"));
+
+        rig.run(&format!("volume move {volume} {node}"));
+
+        assert_eq!(sql("SELECT id FROM orders"), id);
+        assert!(rig.cluster.tasks(other_worker(node)).is_empty());
+        assert!(data(node).join("starts").exists());
+    }
 }
