@@ -123,7 +123,7 @@ pub use data::fork::refusal::ForkRefusal;
 pub use data::images::automatic::export_warnings;
 pub use data::operations::failover::automatic::delay_failovers;
 pub use data::operations::refusal::OperationRefusal;
-pub use data::placement::folder_volumes::record_folders;
+pub use data::placement::folder_volumes::{check_folder_node, record_folders};
 pub use data::placement::members::{check_per_node, check_reset};
 pub use data::policy::history::history_policies;
 pub use data::policy::history_status::{HistoryStatus, history_statuses};

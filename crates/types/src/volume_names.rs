@@ -16,6 +16,7 @@ pub const SLOT: &str = "{{.Task.Slot}}";
 const MAX_STEM: usize = 230;
 /// Maximum number of characters of a path in the name of its anonymous volume.
 const MAX_PATH_IN_NAME: usize = 100;
+const HOST_FOLDER: &str = "host-folder.";
 const STALE: &str = "stale-";
 const INCOMING: &str = "incoming-";
 const STANDBY: &str = "standby-";
@@ -42,7 +43,13 @@ pub fn anonymous_name(service: &str, slot: u64, path: &str) -> String {
 /// The start of the names of a stack's host folders, and of a fork's copies of them.
 #[must_use]
 pub fn folder_volume_prefix(stack: &str) -> String {
-    if stack.is_empty() { "host-folder.".to_owned() } else { format!("{stack}_host-folder.") }
+    if stack.is_empty() { HOST_FOLDER.to_owned() } else { format!("{stack}_{HOST_FOLDER}") }
+}
+
+/// Whether the name begins with the [`folder_volume_prefix`] of some stack.
+#[must_use]
+pub fn is_folder_volume_name(name: &str) -> bool {
+    name.split_once(HOST_FOLDER).is_some_and(|(stack, _)| stack.is_empty() || stack.ends_with('_'))
 }
 
 /// The volume of a host folder, or of a fork's copy of it, such as `shop_host-folder.srv-shop-data`.

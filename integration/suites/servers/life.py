@@ -22,6 +22,8 @@ class Step:
     protect: Callable | None = None
     # Called once, with the cluster, before `act`. It hits all stacks.
     fault: Callable | None = None
+    # A host folder cannot take this step.
+    needs_pool: bool = False
 
 
 def start(stack):
@@ -190,7 +192,7 @@ STEPS = [
     Step("reboot", return_after_reboot, fault=reboot_m1),
     Step("move", move),
     Step("backup", back_up_and_restore),
-    Step("history", go_back_in_history, set_up=enable_history),
+    Step("history", go_back_in_history, set_up=enable_history, needs_pool=True),
     Step("fork", fork),
-    Step("failover", fail_over, set_up=enable_standby, protect=await_standby, fault=lose_w1),
+    Step("failover", fail_over, set_up=enable_standby, protect=await_standby, fault=lose_w1, needs_pool=True),
 ]

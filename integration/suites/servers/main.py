@@ -22,8 +22,8 @@ CONCURRENT_STACKS = 6
 class Run:
     """Takes all stacks through one step at a time, so that they share a reboot. A stack that fails drops out."""
 
-    def __init__(self, cluster, stacks):
-        self.cluster, self.stacks = cluster, stacks
+    def __init__(self, cluster, stacks, steps):
+        self.cluster, self.stacks, self.steps = cluster, stacks, steps
         # By server: the seconds of each step, and the step that failed.
         self.seconds = {it.name: defaultdict(float) for it in stacks}
         self.failed = {}
@@ -79,7 +79,7 @@ class Run:
             self.for_each(step.name, both)
 
     def report(self):
-        steps = ["start"] + [it.name for it in life.STEPS]
+        steps = ["start"] + [it.name for it in self.steps]
         print(f"\n{'seconds':12}" + "".join(f"{it:>9}" for it in steps))
         for name, seconds in self.seconds.items():
             cells = ["FAILED" if self.failed.get(name) == step else f"{it:.0f}" for step, it in seconds.items()]
@@ -93,6 +93,7 @@ def parse_arguments():
     parser.add_argument("--dev", help="name of the cluster; SWARM_SOCKET must lead to its manager")
     parser.add_argument("--program", type=Path)
     parser.add_argument("--scratch", type=Path)
+    parser.add_argument("--folders", action="store_true", help="use ./data in place of the volume")
     parser.add_argument("servers", nargs="*")
     arguments = parser.parse_args()
     for name in arguments.servers:
@@ -111,11 +112,14 @@ def main():
 
     cluster = Cluster(arguments.program, arguments.dev, arguments.scratch)
     cluster.set_up_backups()
+    if arguments.folders:
+        cluster.give_w1_own_projects()
     for archive in archives:
         cluster.dev("image", "load", archive)
-    run = Run(cluster, [Stack(cluster, name, SERVERS[name]) for name in names])
+    steps = [it for it in life.STEPS if not (arguments.folders and it.needs_pool)]
+    run = Run(cluster, [Stack(cluster, name, SERVERS[name], arguments.folders) for name in names], steps)
     run.start()
-    for step in life.STEPS:
+    for step in steps:
         if run.alive():
             run.take(step)
     run.report()

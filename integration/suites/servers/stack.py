@@ -22,6 +22,7 @@ class Cluster:
 
     def __init__(self, program, name, scratch):
         self.program, self.name, self.scratch = program, name, scratch
+        self.projects = scratch / "projects"
         self.environment = os.environ | {"SWARM_CONFIG": str(scratch / "contexts")}
 
     def swarm(self, *arguments, **options):
@@ -39,6 +40,16 @@ class Cluster:
 
     def dev(self, *arguments):
         return self.swarm("dev", "--name", self.name, *arguments)
+
+    def give_w1_own_projects(self) -> None:
+        """The nodes share this machine's files, but a folder can only move to a host that lacks it."""
+        own = self.scratch / "projects-of-w1"
+        own.mkdir()
+        self.projects.mkdir()
+        self.dev("kill", "--all", "w1")
+        script = 'mount --bind "$0" "$1" && shift && exec "$@"'
+        start = [self.program, "dev", "--name", self.name, "start", "w1"]
+        run("unshare", "--mount", "--propagation=slave", "sh", "-c", script, own, self.projects, *start, env=self.environment)
 
     def set_up_backups(self):
         repository = self.scratch / "backups"
@@ -59,10 +70,12 @@ class Task:
 class Stack:
     """A compose project with one server, and the records that the server must have."""
 
-    def __init__(self, cluster, name, server):
+    def __init__(self, cluster, name, server, has_folder):
         self.cluster, self.name, self.server = cluster, name, server
         self.project = name
-        self.folder = cluster.scratch / name
+        self.folder = cluster.projects / name
+        # `./data` takes the place of the volume `data`.
+        self.has_folder = has_folder
         self.service = "db"
         self.release = RELEASES[0]
         self.volume_labels = {}
@@ -75,18 +88,22 @@ class Stack:
 
     @property
     def volume_name(self):
+        if self.has_folder:
+            [name] = [it["Name"] for it in self.cluster.rows("volume", "ls") if it["Folder"] == str(self.folder / "data")]
+            return name
         return f"{self.project}_data"
 
     def compose_file(self):
-        settings = f"image: {self.name}:{self.release}\nrestart: unless-stopped\n{self.server['compose']}"
+        own = self.server["compose"].replace('"data:', '"./data:') if self.has_folder else self.server["compose"]
+        settings = f"image: {self.name}:{self.release}\nrestart: unless-stopped\n{own}"
         text = f"services:\n  {self.service}:\n{textwrap.indent(settings, '    ')}volumes:\n"
-        for volume in re.findall(r'"(\w+):/', self.server["compose"]):
+        for volume in re.findall(r'"(\w+):/', own):
             labels = dict(self.volume_labels)
             if volume == "data" and self.has_log_outside():
                 labels["swarm.volume.log"] = self.server["log"]
             options = json.dumps({"labels": labels}) if labels else ""
             text += f"  {volume}: {options}\n"
-        return text
+        return text.removesuffix("volumes:\n")
 
     def data_path(self) -> str:
         return re.findall(r'"data:([^"]+)"', self.server["compose"])[0]
@@ -99,7 +116,11 @@ class Stack:
         return any(f':{path}"' not in self.server["compose"] for path in self.server["image"].get("volumes", []))
 
     def up(self, *options):
-        self.folder.mkdir(exist_ok=True)
+        self.folder.mkdir(parents=True, exist_ok=True)
+        if self.has_folder and not self.task:
+            # Unlike a volume, a folder doesn't get the owner that it has in the image.
+            (self.folder / "data").mkdir()
+            (self.folder / "data").chmod(0o777)
         files = {"compose.yaml": self.compose_file()} | self.server.get("files", {})
         for name, text in files.items():
             (self.folder / name).write_text(text)

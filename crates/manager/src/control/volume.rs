@@ -220,6 +220,7 @@ fn check_adoption(
     name: &str,
 ) -> Result<(), String> {
     let host = &node.description.hostname;
+    swarm_planner::check_folder_node(snapshot, volume, node.id).map_err(|it| it.to_string())?;
     // A node knows nothing of a folder that a user has copied there.
     let is_folder = volume.folder.is_some() && name == volume.name();
     if node.volume(name).is_none() && !is_folder {

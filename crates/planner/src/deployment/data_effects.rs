@@ -9,7 +9,7 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::volume_policy::{Retention, VolumePolicy};
 use swarm_types::{Service, Task, TaskState, Volume};
 
-use crate::data::copies::pool::{log_awaits_stop, pending_conversions};
+use crate::data::copies::pool::{is_emptied, log_awaits_stop, pending_conversions};
 use crate::data::placement::group::VolumeGroup;
 use crate::data::placement::members::{has_data, planned_volumes};
 use crate::data::policy::protection::Protection;
@@ -48,7 +48,7 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             }
         }
         for folder in new.iter().flat_map(|it| emptied_folders(view, after, it)) {
-            effects.push(effect(DataEffectKind::StartsEmpty, folder));
+            effects.push(effect(DataEffectKind::Emptied, folder));
         }
         if let Some(new) = new
             && object.action != DeployAction::Keep
@@ -139,9 +139,7 @@ fn empty_volumes(
 /// The service's host folders whose data the release gives up, because a user has deleted it.
 fn emptied_folders(view: &Snapshot, after: &Snapshot, service: &Service) -> Vec<Data> {
     let mut volumes = Mounter::of_service(service).folder_volumes(after);
-    volumes.retain(|it| {
-        !it.copy.has_data() && view.volume(&it.id).is_some_and(|old| old.copy.has_data())
-    });
+    volumes.retain(|it| view.volume(&it.id).is_some_and(|old| is_emptied(view, old)));
     volumes
         .iter()
         .filter_map(|it| Some(Data::Path(it.folder.as_ref()?.path.as_str().into())))

@@ -10,12 +10,12 @@ use std::path::Path;
 use swarm_state::Snapshot;
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
-use swarm_types::object::volume::CurrentCopy;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Change, Node, NodeId, Reason, TaskState};
+use swarm_types::{Change, Node, NodeId};
 
 use super::DeployError;
 use super::refusal::FolderRefusal;
+use crate::data::copies::pool::is_emptied;
 use crate::data::placement::folders::Home;
 use crate::facts::constraint;
 use crate::facts::node_names::hostname;
@@ -67,32 +67,19 @@ impl FolderPlan {
         Ok(plan)
     }
 
-    /// Resets the volume of a database's folder that a user has emptied, so that the plan says `starts empty`.
+    /// Accepts a database's folder that a user has emptied. The plan shows that, and asks.
     fn accept_emptied(&mut self, view: &Snapshot, user: &FolderUse<'_>) {
         let Some(home) = Home::of(view, user).and_then(|it| it.node) else { return };
         for volume in user.folders.iter().flat_map(|it| view.folder_volumes(&it.path, user.stack)) {
-            let folder = home.volume(volume.name()).and_then(|it| it.folder.as_ref());
-            let is_emptied =
-                folder.is_some_and(|it| it.emptied_under.is_some() && !it.is_unmounted);
-            let is_idle =
-                matches!(volume.copy, CurrentCopy::Recorded { .. }) && volume.operation().is_none();
-            let reset = Change::ResetVolume(volume.id);
-            if !is_emptied
-                || !is_idle
-                || volume.node != Some(home.id)
-                || self.changes.contains(&reset)
+            let name = volume.name().to_owned();
+            let adoption = Change::AdoptVolume { volume: volume.id, node: home.id, name };
+            if volume.node == Some(home.id)
+                && volume.operation().is_none()
+                && is_emptied(view, volume)
+                && !self.changes.contains(&adoption)
             {
-                continue;
+                self.changes.push(adoption);
             }
-            for task in view.tasks_mounting(volume.name()).filter(|it| it.wanted()) {
-                let desired = TaskState::Shutdown;
-                self.changes.push(Change::SetDesired {
-                    task: task.id,
-                    desired,
-                    reason: Reason::Restarted,
-                });
-            }
-            self.changes.push(reset);
         }
     }
 

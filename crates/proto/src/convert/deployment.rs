@@ -14,7 +14,7 @@ use swarm_types::spec::stack::{
 use crate::codec::{mirror, words};
 
 words! {
-    DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected, Adopted, Taken }
+    DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected, Adopted, Taken, Emptied }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState {
         Running, Completed, RollingBack, RolledBack, NotRolledBack, Failed, Superseded

@@ -3,9 +3,10 @@
 
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::volume::{TaskVolume, VolumeMount};
-use swarm_types::{Node, NodeId, Refusal, Task, Volume};
+use swarm_types::object::volume_folder::FOLDER_LEVEL;
+use swarm_types::{Node, NodeId, Refusal, Task, TaskState, Volume};
 
-use super::{Txn, invalid};
+use super::{Txn, Writer, invalid};
 use crate::attributes::Attribute;
 
 /// Maximum number of folders that a tie keeps from earlier specs.
@@ -28,7 +29,8 @@ impl Txn {
         };
         let is_here = |tie: &FolderTie| tables.tied_node(tie).is_some_and(|it| it.id == node);
         let own = self.own_tie(task);
-        let Some(user) = FolderUse::of_template(&task.template, service.spec.mode) else {
+        let user = FolderUse::of_template(&task.template, service.spec.mode);
+        let Some(user) = user.filter(|it| self.may_be_tied(it)) else {
             // The task is free to leave, and the recorded node no longer has the newest data.
             if let Some(left) = own.filter(|it| !is_here(it)).cloned() {
                 self.set_folder_tie(&FolderTie { folders: Vec::new(), ..left })?;
@@ -88,6 +90,22 @@ impl Txn {
         volumes
     }
 
+    /// Gives the volume of a host folder to the tasks that its node already has, so that a restore stops them too.
+    pub(super) fn give_to_tasks(&mut self, volume: &Volume) -> Result<(), Refusal> {
+        let Some(node) = volume.node.filter(|_| volume.folder.is_some()) else { return Ok(()) };
+        let tasks = self.tables.tasks.at_rows(self.tables.on_node(node, None));
+        let tasks =
+            tasks.filter(|it| it.may_run() && it.wanted() && !it.mounts_volume(volume.name()));
+        let tasks = tasks.filter(|it| it.status.state >= TaskState::Assigned);
+        for mut task in Vec::from_iter(tasks.map(|it| Task::clone(it))) {
+            let mut own = self.folder_volumes(&task, node).into_iter();
+            let Some(used) = own.find(|it| it.mount.name == volume.name()) else { continue };
+            task.volumes.push(used);
+            self.update(task, Writer::Planner)?;
+        }
+        Ok(())
+    }
+
     fn volume_at(&self, node: NodeId, folder: &HostFolder, stack: &str) -> Option<&Volume> {
         self.tables.folder_volumes(&folder.path, stack).into_iter().find(|it| it.node == Some(node))
     }
@@ -130,7 +148,10 @@ impl Txn {
             old.service == new.service
                 || old.node == new.node
                     && old.folders.iter().all(|it| new.folders.contains(it))
-                    && present.all(|it| it.spec.annotations.name != old.service)
+                    && present.all(|it| {
+                        it.spec.annotations.name != old.service
+                            || !FolderUse::of_spec(&it.spec).is_some_and(|it| self.may_be_tied(&it))
+                    })
         };
         let replaced: Vec<FolderTie> =
             self.tables.folder_ties(&new.stack).iter().filter(is_replaced).cloned().collect();
@@ -141,6 +162,11 @@ impl Txn {
             all.sort_by(|a, b| (&a.stack, &a.service).cmp(&(&b.stack, &b.service)));
         });
         Ok(())
+    }
+
+    /// Managers of earlier levels tie no service that has Docker's rules.
+    const fn may_be_tied(&self, user: &FolderUse<'_>) -> bool {
+        !user.follows_data || self.level >= FOLDER_LEVEL
     }
 
     fn own_tie(&self, task: &Task) -> Option<&FolderTie> {

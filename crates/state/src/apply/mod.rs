@@ -400,7 +400,10 @@ impl Txn {
                 self.rename_payload::<Config>(*id, annotations)
             }
             Change::RemoveConfig(id) => self.remove_payload::<Config>(*id),
-            Change::CreateVolume(volume) => self.create(Volume::clone(volume)),
+            Change::CreateVolume(volume) => {
+                self.create(Volume::clone(volume))?;
+                self.give_to_tasks(volume)
+            }
             Change::SetVolumeScope { volume, scope, node } => {
                 self.set_volume_scope(*volume, *scope, *node)
             }

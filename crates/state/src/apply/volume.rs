@@ -231,6 +231,7 @@ impl Txn {
             self.update_leases(&volume)?;
         }
         self.update(volume.clone(), Writer::User)?;
+        self.give_to_tasks(&volume)?;
         moves.map_or(Ok(()), |(from, to)| self.follow_folders(&volume, from, to))
     }
 

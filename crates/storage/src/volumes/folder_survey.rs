@@ -25,29 +25,30 @@ impl Volumes {
     ///
     /// The disk's errors, and [`Error::TimedOut`].
     pub async fn survey_folder(&self, path: &str) -> Result<Option<FoundFolder>, Error> {
-        let path = path.to_owned();
-        let look = move |dir: &Path| survey(dir, path).map_err(Error::io("read a host folder"));
-        let Some(Survey { found, real, work_tree }) =
-            self.on_disk("read a host folder", look).await?
-        else {
-            return Ok(None);
+        let owned = path.to_owned();
+        let look = move |dir: &Path| survey(dir, owned).map_err(Error::io("read a host folder"));
+        let Some(found) = self.on_disk("read a host folder", look).await? else { return Ok(None) };
+        Ok((!self.is_tracked_by_git(path).await?).then_some(found))
+    }
+
+    /// Whether the folder has files of a checkout, other than placeholders.
+    pub(super) async fn is_tracked_by_git(&self, path: &str) -> Result<bool, Error> {
+        let path = PathBuf::from(path);
+        let find = move |_: &Path| {
+            let real = resolve(&path).map_err(Error::io("read a host folder"))?;
+            let work_tree =
+                real.ancestors().find(|it| it.join(".git").exists()).map(Path::to_owned);
+            Ok(work_tree.map(|it| (it, real)))
         };
-        let Some(work_tree) = work_tree else { return Ok(Some(found)) };
+        let Some((work_tree, real)) = self.on_disk("read a host folder", find).await? else {
+            return Ok(false);
+        };
         let late = |_| Error::TimedOut { call: "git ls-files", waited: GIT_TIMEOUT };
-        let is_code =
-            timeout(GIT_TIMEOUT, has_tracked_files(&work_tree, &real)).await.map_err(late)?;
-        Ok((!is_code).then_some(found))
+        timeout(GIT_TIMEOUT, has_tracked_files(&work_tree, &real)).await.map_err(late)
     }
 }
 
-struct Survey {
-    found: FoundFolder,
-    real: PathBuf,
-    /// The checkout of Git that contains the folder.
-    work_tree: Option<PathBuf>,
-}
-
-fn survey(dir: &Path, path: String) -> io::Result<Option<Survey>> {
+fn survey(dir: &Path, path: String) -> io::Result<Option<FoundFolder>> {
     let real = resolve(Path::new(&path))?;
     let mounts = Mounts::read()?;
     let dir = resolve(dir)?;
@@ -65,9 +66,8 @@ fn survey(dir: &Path, path: String) -> io::Result<Option<Survey>> {
     let mut parents = Path::new(&path).ancestors().skip(1);
     let is_in_project =
         parents.any(|it| has_compose_file(it, "compose") || has_compose_file(it, "stack"));
-    let work_tree = real.ancestors().find(|it| it.join(".git").exists()).map(Path::to_owned);
     let folder = VolumeFolder { path, mount: mounts.point_of(&real).display().to_string() };
-    Ok(Some(Survey { found: FoundFolder { folder, is_in_project }, real, work_tree }))
+    Ok(Some(FoundFolder { folder, is_in_project }))
 }
 
 fn is_home(real: &Path) -> bool {
@@ -83,7 +83,7 @@ fn has_compose_file(folder: &Path, word: &str) -> bool {
     })
 }
 
-/// False on a host without Git.
+/// False on a host without Git, and in a broken checkout: neither could bring the files back.
 async fn has_tracked_files(work_tree: &Path, folder: &Path) -> bool {
     let mut git = Command::new("git");
     // The repository may be another user's. Git accepts it if it is named, and its settings must start no program.

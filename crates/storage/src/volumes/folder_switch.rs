@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fsync, openat2, renameat};
 use swarm_types::object::volume::{CopyMark, CurrentCopy};
 use swarm_types::object::volume_folder::VolumeFolder;
+use swarm_types::volume_names::original;
 
 use super::copies::{rename, set_aside, write_mark};
 use super::folder::{Mounts, Record, has_files, register, resolve};
@@ -33,6 +34,11 @@ impl StagingDir {
         folder: Option<VolumeFolder>,
     ) -> Result<PathBuf, Error> {
         let Some(folder) = folder else { return self.stage(volume).await };
+        if self.volumes.is_tracked_by_git(&folder.path).await? {
+            let why =
+                format!("Git tracks files in {} by now: restore it with --as NAME", folder.path);
+            return Err(store::bad(original(&volume.name).unwrap_or(&volume.name), why));
+        }
         self.change(move |path, dir| {
             let target = check(dir, &volume.name, &folder)?;
             let staged = path.join(store::create(path, &volume)?.name);
@@ -56,11 +62,16 @@ pub(super) fn provide(
 ) -> Result<(), Error> {
     let name = &volume.name;
     let path = Path::new(&folder.path);
+    let earlier = holder(dir, path)?.map(|(holder, _)| holder);
     match copy {
         CurrentCopy::Adopted(source) if source != name => {
             place(dir, volume, folder, source, mark)?;
             write_mark(dir, source, mark).map_err(Error::io("mark a volume"))?;
             return rename(dir, source, name);
+        }
+        // A crash has interrupted a switch, and this volume has files of its own.
+        _ if earlier.as_ref().is_some_and(|it| links::files(dir, &dir.join(it)).exists()) => {
+            vacate(dir, volume, folder, mark)?;
         }
         CurrentCopy::Empty if has_files(path).map_err(Error::io(REPLACE))? => {
             let real = check(dir, name, folder)?.real;
@@ -71,7 +82,7 @@ pub(super) fn provide(
                 .and_then(|()| fs::set_permissions(&real, old.permissions()));
             created.map_err(Error::io(REPLACE))?;
         }
-        CurrentCopy::Adopted(_) if !path.is_dir() => {
+        CurrentCopy::Adopted(_) if earlier.is_none() && !path.is_dir() => {
             return Err(store::bad(name, format!("this host has no folder {}", folder.path)));
         }
         _ => {}
@@ -115,6 +126,10 @@ fn place(
         }
     };
     let moved = || {
+        // Otherwise the files would seem to have been moved.
+        if target.report()?.is_unmounted {
+            return Err(io::Error::other("its file system is not mounted"));
+        }
         if files.exists() {
             target.real.parent().map_or(Ok(()), fs::create_dir_all)?;
             rename_without_links(&files, &target.real)?;
@@ -166,7 +181,7 @@ fn holder(dir: &Path, path: &Path) -> Result<Option<(String, Record)>, Error> {
 /// The record that the folder gets with a new copy. Fails if no copy may replace it.
 fn check(dir: &Path, name: &str, folder: &VolumeFolder) -> Result<Record, Error> {
     let target = Record::of(Path::new(&folder.path)).map_err(Error::io(REPLACE))?;
-    let volume = swarm_types::volume_names::original(name).unwrap_or(name);
+    let volume = original(name).unwrap_or(name);
     match obstacle(dir, volume, folder, &target).map_err(Error::io(REPLACE))? {
         Some(why) => Err(store::bad(
             volume,
@@ -187,8 +202,9 @@ fn obstacle(
     let VolumeFolder { path, mount } = folder;
     let mounts = Mounts::read()?;
     let records = Record::all(dir)?;
-    let own = records.iter().map(|(_, it)| it).find(|it| it.path == target.path);
-    let mut others = records.iter().filter(|(_, it)| it.path != target.path);
+    let is_own = |(name, _): &&(String, Record)| original(name).unwrap_or(name) == volume;
+    let own = records.iter().find(is_own).map(|(_, record)| record);
+    let mut others = records.iter().filter(|it| !is_own(it));
     Ok(if !mounts.has(Path::new(mount)) {
         Some(format!("{path} belongs on a file system at {mount}, but nothing is mounted there"))
     } else if mounts.top(&target.real)? == target.real {

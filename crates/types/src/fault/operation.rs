@@ -85,6 +85,16 @@ faults! {
         TargetUnfit "target_unfit" { node: String, service: String, filter: String }
             => format!("node {node} cannot run service {service} ({filter})"),
             "change the service, or choose another node";
+        /// The volume is a host folder, and cannot get another copy on that node.
+        FolderUnfit "folder_unfit" { volume: String, node: String, reason: String }
+            => format!("volume {volume} cannot have its folder on {node}: {reason}");
+        /// The name is that of a host folder's volume, and the managers no longer know its path.
+        FolderUnknown "folder_unknown" { volume: String }
+            => format!("volume {volume} was a host folder, whose path is no longer recorded"),
+            format!(
+                "deploy the service that mounts the folder and repeat this, or run `swarm volume restore \
+                 --node NODE --as NAME {volume}`"
+            );
         /// A service that mounts the volume also mounts a folder of the host `home`, so it cannot follow.
         ServiceTied "service_tied_to_host"
             { service: String, mount: String, home: String, node: String }

@@ -239,6 +239,8 @@ pub enum DataEffectKind {
     Adopted,
     /// The same for a volume of another stack, which [`DataEffect::data`] names too.
     Taken,
+    /// A database starts on its host folder, whose files a user has deleted.
+    Emptied,
 }
 
 /// The name of a secret or config passed from one version to another.

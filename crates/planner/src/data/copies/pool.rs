@@ -47,6 +47,13 @@ pub(crate) fn is_empty(view: &Snapshot, volume: &Volume) -> bool {
     reported(view, volume).is_some_and(|it| it.is_empty)
 }
 
+/// True if the current copy is a database's host folder whose disk is there, but whose files are gone.
+pub(crate) fn is_emptied(view: &Snapshot, volume: &Volume) -> bool {
+    let folder = reported(view, volume).and_then(|it| it.folder.as_ref());
+    matches!(volume.copy, CurrentCopy::Recorded { .. })
+        && folder.is_some_and(|it| it.emptied_under.is_some() && !it.is_unmounted)
+}
+
 /// True if the current copy is known to be a plain directory.
 fn is_plain(view: &Snapshot, volume: &Volume) -> bool {
     storage(view, volume) == Some(Storage::Plain)

@@ -309,9 +309,11 @@ fn is_mounted(
         // The node itself refuses while a container mounts the copy. It knows that before the managers.
         Referrer::Task(_) => return false,
     };
-    // A host folder stays when its volume is removed, so an earlier spec loses nothing.
+    // A host folder stays when its volume is removed, and gets a new one at its next start if it has data.
     if volume.is_some_and(|it| it.folder.is_some()) {
-        return matches!(referrer, Referrer::Service(_)) && mounter.has_volume(view, name, 1);
+        return removal == Removal::Prune
+            && matches!(referrer, Referrer::Service(_))
+            && mounter.has_volume(view, name, 1);
     }
     // A copy that the managers don't track goes by its own name, in the first slot.
     let tracked_name = volume.map_or(name, |volume| volume.name());

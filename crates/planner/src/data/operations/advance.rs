@@ -14,6 +14,7 @@ use super::failover::{follow_source, with_advice};
 use super::running::{Running, Step, VolumeDecision};
 use super::{AddSpecs, stack_stop};
 use super::{conversion, point};
+use crate::data::placement::folder_volumes::check_folder_node;
 use crate::data::placement::group::{is_unreachable, tasks_of};
 use crate::data::placement::locate::locate;
 use crate::data::writers::orphan::orphan_fenced_at;
@@ -59,6 +60,12 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
         running.worker().into_iter().chain([operation.node]).chain(operation.nodes.iter().copied());
     if let Some(node) = nodes.find(|node| view.is_down(*node)) {
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
+    }
+    // A task on that node may have got a volume for the same path meanwhile.
+    for (volume, own) in running.volumes.iter().filter(|_| operation.kind.switches_copy()) {
+        if let Err(fault) = check_folder_node(view, volume, own.node) {
+            return Some(fault);
+        }
     }
     // Only these kinds fail without the current copy. A restore or a failover must also work while it is lost.
     let needs_source = operation.kind.is_transfer()

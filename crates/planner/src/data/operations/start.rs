@@ -14,7 +14,7 @@ use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress,
 };
 use swarm_types::spec::Annotations;
-use swarm_types::volume_names::copy_name;
+use swarm_types::volume_names::{copy_name, is_folder_volume_name};
 use swarm_types::{Change, ClusterTime, IdSource, Node, NodeId, OperationId, Volume, VolumeId};
 
 use super::advance::needs_force;
@@ -24,6 +24,7 @@ use super::refusal::OperationRefusal;
 use super::running::{Running, VolumeDecision, ended};
 use super::{obsolete, restore, retry, whole_stack};
 use crate::data::images::automatic::Ephemeral;
+use crate::data::placement::folder_volumes::{self, check_folder_node};
 use crate::data::placement::folders::check_move;
 use crate::data::placement::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
 use crate::data::placement::locate::locate;
@@ -349,6 +350,11 @@ pub(super) fn check<'v>(
         return Err(OperationFault::PerNode { volume: name.to_owned() });
     }
     check_repository(view, request)?;
+    // The new volume would be an ordinary one, which no service mounts.
+    let is_new = view.volume(&volume.id).is_none() && !volume.annotations.is_fork_copy();
+    if is_new && kind.switches_copy() && is_folder_volume_name(name) {
+        return Err(OperationFault::FolderUnknown { volume: name.to_owned() });
+    }
     let mut group =
         if kind == Move { VolumeGroup::whole(view, volume) } else { VolumeGroup::of(view, volume) };
     let mut warnings = Vec::new();
@@ -370,6 +376,10 @@ pub(super) fn check<'v>(
         .iter()
         .copied()
         .partition(|member| takes_part(view, request, volume, &group, member));
+    if kind.switches_copy() {
+        volumes.iter().try_for_each(|member| check_folder_node(view, member, node))?;
+        folder_volumes::check_request(view, volume, &group, kind, node)?;
+    }
     // These give up the current copy, to which a task on a lost node may still write.
     if matches!(kind, Restore | Import | Failover) {
         warnings.extend(check_old_writers(view, &volumes, request)?);

@@ -4,24 +4,26 @@ use std::path::Path;
 
 use swarm_state::Snapshot;
 use swarm_types::advice::{Advice, Loss, Remedy};
-use swarm_types::fault::{TaskFault, VolumeFault};
+use swarm_types::fault::{OperationFault, TaskFault, VolumeFault};
 use swarm_types::labels::Kind;
 use swarm_types::object::folder::{FolderUse, HostFolder};
-use swarm_types::object::volume::{CurrentCopy, VolumeMount};
-use swarm_types::object::volume_folder::FoundFolder;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::volume_folder::{FOLDER_LEVEL, FoundFolder, VolumeFolder};
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::volume_names::folder_volume_name;
 use swarm_types::{Change, IdSource, Node, NodeId, Task, Template, Volume, VolumeId};
 
-use super::folders::Home;
-use super::locate::{locate, reports_current_copy};
+use super::folders::{Home, check_move};
+use super::group::VolumeGroup;
+use super::locate::{is_readable, locate, reports_current_copy};
 use super::unusable;
 use crate::data::policy::creation::blank_volume;
 use crate::facts::mounts::users_of;
-use crate::facts::node_names::hostname;
+use crate::facts::node_names::{hostname, node_name};
 use crate::plan::bindings::use_of;
 
-/// The changes that give a task the volumes of the folders that its node has `found`. Folders that the task
+/// The changes that give volumes to the folders that the node of a task has `found`. Folders that the task
 /// doesn't write, and those of a service that may run elsewhere, get none.
 #[must_use]
 pub fn record_folders(
@@ -43,7 +45,6 @@ pub fn record_folders(
     let is_tied = view.folder_ties(user.stack).iter().any(|it| it.service == user.service);
     let is_data_path =
         |it: &HostFolder| task.image_metadata().is_some_and(|image| image.is_data_path(&it.target));
-    let mut mounts = Vec::new();
     let mut paths = Vec::<&str>::new();
     // An outer folder comes before those that it holds.
     let mut folders = Vec::from_iter(user.folders.iter().filter(|it| it.is_writable));
@@ -55,42 +56,90 @@ pub fn record_folders(
             continue;
         }
         let volumes = view.folder_volumes(&folder.path, user.stack);
-        let name = if let Some(volume) = volumes.iter().find(|it| it.node == Some(node.id)) {
-            volume.name().to_owned()
-        } else if has_inner_volume(view, node.id, folder, user.stack)
-            || holds_repository(view, folder)
-        {
-            continue;
-        } else if let Some(left) =
-            volumes.iter().find(|it| is_left(view, it, folder, user.stack, node.id))
-        {
-            let name = left.name().to_owned();
-            changes.push(Change::AdoptVolume {
-                volume: left.id,
-                node: node.id,
-                name: name.clone(),
+        if volumes.iter().all(|it| it.node != Some(node.id)) {
+            if has_inner_volume(view, node.id, folder, user.stack)
+                || holds_repository(view, &folder.path)
+            {
+                continue;
+            }
+            let left = volumes.iter().find(|it| is_left(view, it, folder, user.stack, node.id));
+            changes.push(if let Some(left) = left {
+                Change::AdoptVolume { volume: left.id, node: node.id, name: left.name().to_owned() }
+            } else {
+                // Any other folder may be a library of terabytes, so it waits for an admin's schedule.
+                let is_own = found.is_in_project || is_data_path(folder);
+                Change::CreateVolume(Box::new(new_volume(
+                    view,
+                    ids.draw(),
+                    &user,
+                    found,
+                    node.id,
+                    is_own,
+                )))
             });
-            name
-        } else {
-            // Any other folder may be a library of terabytes, so it waits for an admin's schedule.
-            let is_own = found.is_in_project || is_data_path(folder);
-            let volume = new_volume(view, ids.draw(), &user, found, node.id, is_own);
-            let name = volume.name().to_owned();
-            changes.push(Change::CreateVolume(Box::new(volume)));
-            name
-        };
-        paths.push(&folder.path);
-        if !task.mounts_volume(&name) {
-            mounts.push(VolumeMount::of_folder(name));
         }
+        paths.push(&folder.path);
     }
     if !is_tied && !paths.is_empty() {
         changes.push(Change::SetFolderTie(Box::new(user.tie(node.id, hostname(node)))));
     }
-    if !mounts.is_empty() {
-        changes.push(Change::AddTaskVolumes(task.id, mounts));
-    }
     changes
+}
+
+/// Checks that the volume may get a new copy on that node, if it is a host folder.
+///
+/// # Errors
+///
+/// The node's version knows no such volumes, another volume has the path there, or the path has the repository.
+pub fn check_folder_node(
+    view: &Snapshot,
+    volume: &Volume,
+    node: NodeId,
+) -> Result<(), OperationFault> {
+    let Some(VolumeFolder { path, .. }) = &volume.folder else { return Ok(()) };
+    let mut others = view.folder_volumes(path, &volume.stack).into_iter();
+    let reason = if view.node(&node).is_some_and(|it| it.description.level < FOLDER_LEVEL) {
+        "upgrade that node first".to_owned()
+    } else if let Some(other) = others.find(|it| it.id != volume.id && it.node == Some(node)) {
+        format!("{path} belongs to volume {} there", other.name())
+    } else if holds_repository(view, path) {
+        format!("{path} contains the backup repository")
+    } else {
+        return Ok(());
+    };
+    Err(unfit(view, volume, node, reason))
+}
+
+/// Checks a request that replaces the copies of a group of host folders, and that may take them to another node.
+pub(crate) fn check_request(
+    view: &Snapshot,
+    volume: &Volume,
+    group: &VolumeGroup<'_>,
+    kind: OperationKind,
+    node: NodeId,
+) -> Result<(), OperationFault> {
+    let Some(folder) = volume.folder.as_ref().filter(|_| volume.node != Some(node)) else {
+        return Ok(());
+    };
+    // That node has unpacked the archive among its volumes, which may be on another file system.
+    if kind == OperationKind::Import {
+        let name = volume.name();
+        let reason = format!(
+            "unpack the archive at {} there, and run `swarm volume adopt {name} NODE`",
+            folder.path
+        );
+        return Err(unfit(view, volume, node, reason));
+    }
+    // A service that cannot follow would go on with the old folder.
+    if is_readable(view, volume) { check_move(view, group, node) } else { Ok(()) }
+}
+
+fn unfit(view: &Snapshot, volume: &Volume, node: NodeId, reason: String) -> OperationFault {
+    OperationFault::FolderUnfit {
+        volume: volume.name().to_owned(),
+        node: node_name(view, node),
+        reason,
+    }
 }
 
 /// Whether a folder inside this one has a volume of the stack. A restore could not replace both.
@@ -99,9 +148,9 @@ fn has_inner_volume(view: &Snapshot, node: NodeId, folder: &HostFolder, stack: &
     own.filter_map(|it| it.folder.as_ref()).any(|it| Path::new(&it.path).starts_with(&folder.path))
 }
 
-fn holds_repository(view: &Snapshot, folder: &HostFolder) -> bool {
+fn holds_repository(view: &Snapshot, path: &str) -> bool {
     let backup = view.cluster().and_then(|it| it.spec.backup.as_ref());
-    backup.is_some_and(|it| Path::new(&it.repository).starts_with(&folder.path))
+    backup.is_some_and(|it| Path::new(&it.repository).starts_with(path))
 }
 
 /// Whether all services of the volume have come to `node` without it: after `--move-without-data`, or because that
@@ -171,7 +220,7 @@ pub(super) fn obstacle(
         let fault = if is_home {
             locate(view, volume, |_| true).err()
         } else {
-            successor.and_then(|node| not_restored(volume, node))
+            successor.and_then(|node| not_restored(view, volume, node))
         };
         if let Some(fault) = fault {
             return Some(unusable(volume, &fault));
@@ -182,11 +231,16 @@ pub(super) fn obstacle(
 
 /// The fault of a volume whose host the `successor` has replaced, while a backup could bring its data there. A
 /// fresh checkout on that host has the folder, but empty.
-fn not_restored(volume: &Volume, successor: &Node) -> Option<VolumeFault> {
+fn not_restored(view: &Snapshot, volume: &Volume, successor: &Node) -> Option<VolumeFault> {
     if !volume.copy.has_data() || reports_current_copy(successor, volume) {
         return None;
     }
-    volume.activity.last_backup.as_ref()?;
+    // A restored state may be older than the folder's first backup.
+    if volume.activity.last_backup.is_none()
+        && view.cluster().is_none_or(|it| it.restored.is_none())
+    {
+        return None;
+    }
     let name = volume.name();
     let host = hostname(successor);
     Some(VolumeFault::FolderLost {

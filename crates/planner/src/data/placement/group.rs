@@ -29,7 +29,11 @@ impl<'v> VolumeGroup<'v> {
     /// The volumes that are saved together. Host folders form groups of their own: they cannot be in the pool, and a
     /// large one must not cost a volume its backup.
     pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
-        Self::among(view, volume, &|other| other.folder.is_some() == volume.folder.is_some())
+        Self::among(view, volume, &|other| match (&volume.folder, &other.folder) {
+            // A library that belongs to no stack is saved and restored alone.
+            (Some(_), Some(_)) => other.stack == volume.stack && !volume.stack.is_empty(),
+            (own, other) => own.is_none() && other.is_none(),
+        })
     }
 
     /// The volumes and host folders that move together.

@@ -18,8 +18,8 @@ const INHERITED: [&str; 3] = [BACKUP_SCHEDULE_LABEL, BACKUP_TIME_ZONE_LABEL, BAC
 
 /// The decision that brings a folder's volume up to date; `None` if it is, and for any other volume.
 pub(crate) fn follow_stack(view: &Snapshot, volume: &Volume) -> Option<VolumeDecision> {
-    // A folder without a stack keeps the labels that it has.
-    if volume.folder.is_none() || volume.stack.is_empty() {
+    // A folder that no stack has ever had waits for an admin's schedule.
+    if volume.folder.is_none() || volume.stack.is_empty() && volume.former_stacks.is_empty() {
         return None;
     }
     let stack = owner(view, volume);

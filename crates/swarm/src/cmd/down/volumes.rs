@@ -76,7 +76,8 @@ impl Claims {
         let is_marked = volume.is_some_and(|it| {
             it.annotations.stack() == stack || it.annotations.fields.fork.is_some()
         });
-        if is_anonymous || is_marked || has(&self.own, name) {
+        let is_folder = volume.is_some_and(|it| it.folder.is_some());
+        if is_anonymous || is_folder || is_marked || has(&self.own, name) {
             return None;
         }
         Some("the stack doesn't declare it")

@@ -21,7 +21,7 @@ const INCOMPLETE: u8 = 3;
 #[command(mut_arg("timeout", |arg| arg.requires("verify").conflicts_with_all(["force", "detach"])))]
 #[command(
     after_help = "The tasks that mount the volumes are frozen together, on all nodes. Each thaws when its own volumes are copied.
-Host folders are not saved. If any data is left out, a warning names it, and the exit code is 3.
+Host folders with data are saved too. If any data is left out, a warning names it, and the exit code is 3.
 
 Examples:
   swarm stack backup shop

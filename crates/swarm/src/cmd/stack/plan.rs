@@ -135,13 +135,18 @@ impl Plan {
                 && has_clients(&effect.service, &self.present)
         });
         let interruption = interrupts.then(|| "stops a service with data".to_owned());
-        let harms = Vec::from_iter(interruption.into_iter().chain(self.losses()));
+        let harms = interruption.into_iter().chain(self.losses()).chain(self.emptied(|_| true));
+        let harms = Vec::from_iter(harms);
         (!harms.is_empty()).then(|| format!("This deploy {}.", harms.join(", and ")))
     }
 
     /// The error for a plan that nobody can confirm. An interruption alone is an ordinary update.
     fn refusal(&self) -> Option<String> {
-        let losses = self.losses();
+        let mut losses = self.losses();
+        // A script that removes the stack and then its folder wants that.
+        let is_present =
+            |name: &str| self.present.iter().any(|it| it.spec.annotations.name == name);
+        losses.extend(self.emptied(is_present));
         (!losses.is_empty()).then(|| {
             format!(
                 "nothing was deployed: this deploy {}; check that no compose file or variable is \
@@ -149,6 +154,14 @@ impl Plan {
                 losses.join(", and ")
             )
         })
+    }
+
+    /// The harm to those of the `services` whose host folder a user has emptied.
+    fn emptied(&self, services: impl Fn(&str) -> bool) -> Option<String> {
+        let mut effects = self.outcome.data_effects.iter();
+        let first =
+            effects.find(|it| it.kind == DataEffectKind::Emptied && services(&it.service))?;
+        Some(format!("starts a database without the data that {} had", first.data))
     }
 
     fn losses(&self) -> Vec<String> {
@@ -194,7 +207,12 @@ impl Plan {
             ("interrupts", self.data(DataEffectKind::Interrupted)),
             ("adopts", self.data(DataEffectKind::Adopted)),
             ("takes", self.data(DataEffectKind::Taken)),
-            ("starts empty", self.data(DataEffectKind::StartsEmpty)),
+            (
+                "starts empty",
+                [DataEffectKind::StartsEmpty, DataEffectKind::Emptied]
+                    .map(|it| self.data(it))
+                    .concat(),
+            ),
             ("leaves behind", self.data(DataEffectKind::LeftBehind)),
             ("drops", self.data(DataEffectKind::Unprotected)),
         ]);

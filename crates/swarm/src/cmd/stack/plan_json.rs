@@ -39,7 +39,7 @@ impl Plan {
 fn data(it: &DataEffect) -> Value {
     let effect = match it.kind {
         DataEffectKind::Interrupted => "interrupted",
-        DataEffectKind::StartsEmpty => "starts empty",
+        DataEffectKind::StartsEmpty | DataEffectKind::Emptied => "starts empty",
         DataEffectKind::LeftBehind => "left behind",
         DataEffectKind::Unprotected => "unprotected",
         DataEffectKind::Adopted => "adopted",

@@ -44,6 +44,7 @@ impl Project {
         let db = Config { volumes, exposed: vec!["5432/tcp".to_owned()], ..web };
         project.node.load(&busybox("db:1", &db, Layers::Plain));
         project.write("../env", ENV);
+        fs::create_dir(project.path("../repository")).unwrap();
         project.write("compose.yaml", compose);
         let _ = project.swarm("secret create env ../env").ok();
         let repository = project.repository();
@@ -189,12 +190,19 @@ fn story_folder_goes_back_with_its_stack_and_outlives_its_volume() {
     let _ = shop.swarm("down --volumes --yes").ok();
     assert!(!shop.swarm("volume ls --quiet").ok().lines().any(|it| it == volume));
     assert_eq!(shop.read("pg/rows"), "mistake\n");
+    let pathless = shop.swarm(&format!("volume restore --yes --node self {volume}"));
+    assert!(pathless.refusal().contains("path is no longer recorded"), "{pathless}");
+
+    let _ = shop.swarm("up").ok();
+    assert_eq!(shop.volume("pg"), volume);
+    let _ = shop.swarm(&format!("volume restore --yes {volume}")).ok();
+    assert_eq!(shop.read("pg/rows"), "saved\n");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn verified_folder_returns_to_its_path_after_all_hosts_are_lost() {
-    let check = "  check:\n    image: web:1\n    command: grep saved /pg/rows\n    restart: 'no'\n    \
+    let check = "  check:\n    image: web:1\n    command: grep saved /pg/rows\n    deploy: {mode: replicated-job}\n    \
                  volumes: ['./pg:/pg:ro']\n    labels: {swarm.rehearsal.check: 'true'}\nvolumes:\n";
     let shop = Project::new(&SHOP.replace("\nvolumes:\n", &format!("\n{check}")));
     let _ = shop.swarm("up").ok();
@@ -249,7 +257,7 @@ fn database_does_not_restart_on_its_emptied_folder_until_a_user_agrees() {
     fill();
     let _ = shop.swarm("down").ok();
     fs::remove_dir_all(shop.path("pg")).unwrap();
-    let _ = shop.swarm("up --yes").ok();
+    let _ = shop.swarm("up").ok();
     assert_eq!(shop.node.inside("shop_db.1", "ls /var/lib/db").ok(), "");
 }
 
@@ -312,7 +320,7 @@ fn code_and_foreign_files_are_never_restored() {
     }
     fs::remove_file(shop.path("swap")).unwrap();
 
-    let other = "{name: tv, services: {tv: {image: 'web:1', stop_grace_period: 0s, volumes: [./media:/media]}}}";
+    let other = "{name: tv, services: {tv: {image: 'db:1', labels: {swarm.shared-folders: /media}, stop_grace_period: 0s, volumes: [./media:/media]}}}";
     shop.write("tv.yaml", other);
     let _ = shop.swarm("up --yes -f tv.yaml").ok();
     shop.shows(&format!("volume inspect --format [{{{{.Cluster.Stack}}}}] {media}"), "[]");
@@ -320,11 +328,14 @@ fn code_and_foreign_files_are_never_restored() {
     shop.write("src/main.c", "second");
     shop.write("media/film", "second");
 
-    let _ = shop.swarm("stack restore --yes --at now shop").ok();
+    let restored = shop.swarm("stack restore --yes --at now shop");
 
+    assert!(format!("{}{}", restored.ok(), restored.stderr).contains(&media), "{restored}");
     shop.has("saved");
     assert_eq!([shop.read("src/main.c"), shop.read("media/film")], ["second"; 2]);
     assert_eq!(shop.read("../private/key"), "first");
+    let _ = shop.swarm("down -f tv.yaml").ok();
+    shop.shows(&format!("volume inspect --format [{{{{.Cluster.Stack}}}}] {media}"), "[shop]");
 }
 
 #[test]
@@ -344,4 +355,23 @@ fn volume_that_binds_a_folder_shows_the_restored_files() {
     let _ = shop.swarm("stack restore --yes --at now shop").ok();
 
     shop.has("saved");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restore_also_replaces_a_reader_that_started_before_the_folder_had_a_volume() {
+    let compose = SHOP.replace("[uploads:/uploads]", "[uploads:/uploads, './pg:/pg:ro']");
+    let compose =
+        compose.replace("[./pg:/var/lib/db]", "[./pg:/var/lib/db]\n    depends_on: [web]");
+    let shop = Project::new(&compose);
+    shop.write("pg/rows", "first");
+    let _ = shop.swarm("up").ok();
+    let volume = shop.volume("pg");
+    shop.store("saved");
+    let _ = shop.swarm(&format!("volume backup {volume}")).ok();
+    shop.store("mistake");
+
+    let _ = shop.swarm(&format!("volume restore --yes {volume}")).ok();
+
+    shop.shows("exec shop_web.1 cat /pg/rows", "saved");
 }
