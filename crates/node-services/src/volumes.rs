@@ -301,10 +301,15 @@ fn release_without_managers(copy: &ReportedVolume, is_prune: bool) -> Result<(),
 /// Lets the managers know of a changed volume before the user's next command. After a failure, the
 /// agent reports the change later.
 async fn report(local: &LocalNode, changed: &Volume) {
-    let report = async { local.member().await.ok()??.volumes.report().await.ok() };
     if is_named(changed) {
-        let _ = timeout(REPORT_TIMEOUT, report).await;
+        report_all(local).await;
     }
+}
+
+/// As [`report`], for a change that another program may have made.
+pub(crate) async fn report_all(local: &LocalNode) {
+    let report = async { local.member().await.ok()??.volumes.report().await.ok() };
+    let _ = timeout(REPORT_TIMEOUT, report).await;
 }
 
 fn is_named(volume: &Volume) -> bool {

@@ -61,6 +61,25 @@ impl Control {
         self.admit(view, submission, policy, readings).await
     }
 
+    /// Asks the nodes about the bind mounts of a deploy, once for each request. Returns true if it has asked any.
+    /// They then have also reported their host folders, so `view` may be outdated.
+    pub(super) async fn check_binds(
+        &self,
+        view: &Snapshot,
+        submission: &Submission,
+        readings: &mut Readings,
+    ) -> bool {
+        let (None, Submission::Deploy(stack, options, _), Some(check)) =
+            (&readings.binds, submission, &self.core.binds)
+        else {
+            return false;
+        };
+        let tasks = binds_to_check(view, stack, options);
+        let has_nodes = !tasks.is_empty();
+        readings.binds = Some(check.run(&self.core, tasks).await);
+        has_nodes
+    }
+
     /// Reads the submission's new images, checks its bind mounts, and then admits it.
     pub(super) async fn admit(
         &self,
@@ -69,13 +88,8 @@ impl Control {
         policy: &ConflictPolicy,
         readings: &mut Readings,
     ) -> Result<DeployPlan, Rejection> {
+        self.check_binds(view, &submission, readings).await;
         let Readings { images, binds } = readings;
-        if binds.is_none()
-            && let Submission::Deploy(stack, options, _) = &submission
-            && let Some(check) = &self.core.binds
-        {
-            *binds = Some(check.run(&self.core, binds_to_check(view, stack, options)).await);
-        }
         let binds = binds.get_or_insert_default();
         if let Some(lookup) = &self.core.images {
             let cx = self.context(view, policy, images, &binds.replaced);

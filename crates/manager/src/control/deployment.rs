@@ -135,8 +135,13 @@ impl Control {
                 let plan = DeployPlan { target_revision, ..plan.unwrap_or_default() };
                 return Ok(response(&snapshot, id, plan, false));
             }
+            let submission = submission?;
+            if self.check_binds(&snapshot, &submission, &mut readings).await {
+                snapshot = self.view(false).await?.snapshot;
+                continue;
+            }
             let mut plan = self
-                .admit(&snapshot, submission?, policy, &mut readings)
+                .admit(&snapshot, submission, policy, &mut readings)
                 .await
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             if plan.target_revision != 0 {

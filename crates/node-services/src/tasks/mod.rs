@@ -422,6 +422,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::CheckBindsRequest>,
     ) -> Result<Response<v1::CheckBindsResponse>, Status> {
+        crate::volumes::report_all(&self.local).await;
         let mut replaced = Vec::new();
         for task in request.into_inner().tasks {
             let id = task_id(&task)?;

@@ -24,6 +24,14 @@ pub fn binds_to_check(
     options: &DeployOptions,
 ) -> BTreeMap<NodeId, Vec<TaskId>> {
     let mut by_node = BTreeMap::<NodeId, Vec<TaskId>>::new();
+    // A node that is asked reports its folders first, so the plan doesn't miss `rm -rf pg && swarm up`.
+    for node in view.folder_ties(&stack.name).iter().filter_map(|tie| view.tied_node(tie)) {
+        let mut volumes = view.volumes_concerning(node.id);
+        if !view.is_down(node.id) && volumes.any(|it| it.folder.is_some() && it.stack == stack.name)
+        {
+            by_node.entry(node.id).or_default();
+        }
+    }
     // As in Docker, `stack deploy` leaves the tasks of an unchanged service alone.
     if !options.run_ended {
         return by_node;

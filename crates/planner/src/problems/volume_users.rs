@@ -168,7 +168,9 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     } else {
         format!("volume {name} is not mounted by any service")
     };
-    let keep = if volume.anonymous_path.is_empty() {
+    let keep = if let Some(folder) = &volume.folder {
+        format!("deploy a service that mounts {}", folder.path)
+    } else if volume.anonymous_path.is_empty() {
         format!(
             "mount it again ({}); `swarm volume inspect {name}` shows where it is",
             how_to_mount(name, &volume.stack)
@@ -181,7 +183,12 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
         )
     };
     let action = format!("if you don't need its data, run `swarm volume rm {name}`");
-    let remove = Remedy::losing(Loss::VolumeData, action, "deletes its data");
+    let remove = match volume.folder {
+        Some(_) => Remedy::harmless(format!(
+            "run `swarm volume rm {name}`, which leaves the folder as it is"
+        )),
+        None => Remedy::losing(Loss::VolumeData, action, "deletes its data"),
+    };
     let mut remedies = vec![Remedy::harmless(keep), remove];
     if has_schedule {
         // The command before a backup needs a running task.

@@ -310,7 +310,11 @@ impl Txn {
     /// and restores make have generation 0.
     fn has_same_data(&self, old: &Volume, node: Option<NodeId>, copy: &CurrentCopy) -> bool {
         let CurrentCopy::Adopted(name) = copy else { return false };
-        let mark = node.and_then(|node| self.tables.nodes.get(&node)?.volume(name)?.mark);
+        let reported = node.and_then(|node| self.tables.nodes.get(&node)?.volume(name));
+        // A database starts anew in its emptied folder, and the earlier backups must not expire.
+        let kept =
+            reported.filter(|it| it.folder.as_ref().is_none_or(|it| it.emptied_under.is_none()));
+        let mark = kept.and_then(|it| it.mark);
         let lineage = old.activity.lineage..=old.generation;
         mark.is_some_and(|it| {
             it.volume == old.id && (it.generation == 0 || lineage.contains(&it.generation))

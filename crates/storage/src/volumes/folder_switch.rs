@@ -214,7 +214,7 @@ fn obstacle(
     } else if own.is_none() && has_files(&target.real)? {
         Some(format!(
             "{path} has files on this host: move them away, or use them with `swarm volume adopt \
-             {volume} NODE`"
+             --force {volume} NODE`"
         ))
     } else {
         own.unwrap_or(target).copy_obstacle()?

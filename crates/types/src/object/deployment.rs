@@ -218,7 +218,10 @@ impl DataEffect {
     pub const fn is_loss(&self) -> bool {
         matches!(
             self.kind,
-            DataEffectKind::LeftBehind | DataEffectKind::Unprotected | DataEffectKind::Taken
+            DataEffectKind::LeftBehind
+                | DataEffectKind::Unprotected
+                | DataEffectKind::Taken
+                | DataEffectKind::Emptied
         )
     }
 }

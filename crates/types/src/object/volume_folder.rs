@@ -48,7 +48,9 @@ impl ReportedFolder {
         if self.is_unmounted {
             return Some(format!("nothing is mounted at {}", self.mount));
         }
-        self.emptied_under.filter(|it| restarts(*it)).map(|_| "its folder is empty".to_owned())
+        self.emptied_under
+            .filter(|it| restarts(*it))
+            .map(|_| "its folder is empty or missing".to_owned())
     }
 }
 

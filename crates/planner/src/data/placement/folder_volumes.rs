@@ -249,7 +249,7 @@ fn not_restored(view: &Snapshot, volume: &Volume, successor: &Node) -> Option<Vo
         reason: "this host has replaced the one that had it".to_owned(),
         remedy: Advice::of([
             Remedy::harmless(format!(
-                "if its folder has the data, run `swarm volume adopt {name} {host}`"
+                "if its folder has the data, run `swarm volume adopt --force {name} {host}`"
             )),
             Remedy::losing(
                 Loss::RecentWrites,

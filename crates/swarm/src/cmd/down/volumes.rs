@@ -10,7 +10,7 @@ use swarm_client::{Client, Consistency};
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_names::overlap;
+use swarm_types::volume_names::{is_folder_volume_name, overlap};
 
 use crate::cmd::stack::files::Located;
 use crate::cmd::volume::rm::remove_everywhere;
@@ -56,7 +56,9 @@ impl Claims {
         name: &str,
     ) -> Option<&'static str> {
         let volume = cluster.volume(name).map(|it| &it.volume);
-        let is_anonymous = volume.is_some_and(|it| !it.anonymous_path.is_empty());
+        // Swarm has made these volumes, so no file declares them. That includes a fork's copy of a host folder.
+        let is_folder = is_folder_volume_name(name);
+        let is_anonymous = is_folder || volume.is_some_and(|it| !it.anonymous_path.is_empty());
         // With `volumes_from`, a service mounts another one's anonymous volume by name.
         let is_mounted_as_external = has(&self.unlabeled, name) && !is_anonymous;
         if has(&self.external, name) || is_mounted_as_external {
@@ -66,7 +68,7 @@ impl Claims {
             return Some("it doesn't belong to this stack");
         }
         // The mounts of `volumes_from` and of an external volume look the same.
-        if has(&self.unlabeled, name) && !self.has_files {
+        if has(&self.unlabeled, name) && !self.has_files && !is_folder {
             return Some("only the compose files can tell whether it is external");
         }
         if self.foreign.iter().any(|it| it == name) {
@@ -76,8 +78,7 @@ impl Claims {
         let is_marked = volume.is_some_and(|it| {
             it.annotations.stack() == stack || it.annotations.fields.fork.is_some()
         });
-        let is_folder = volume.is_some_and(|it| it.folder.is_some());
-        if is_anonymous || is_folder || is_marked || has(&self.own, name) {
+        if is_anonymous || is_marked || has(&self.own, name) {
             return None;
         }
         Some("the stack doesn't declare it")

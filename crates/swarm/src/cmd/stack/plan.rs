@@ -135,18 +135,13 @@ impl Plan {
                 && has_clients(&effect.service, &self.present)
         });
         let interruption = interrupts.then(|| "stops a service with data".to_owned());
-        let harms = interruption.into_iter().chain(self.losses()).chain(self.emptied(|_| true));
-        let harms = Vec::from_iter(harms);
+        let harms = Vec::from_iter(interruption.into_iter().chain(self.losses()));
         (!harms.is_empty()).then(|| format!("This deploy {}.", harms.join(", and ")))
     }
 
     /// The error for a plan that nobody can confirm. An interruption alone is an ordinary update.
     fn refusal(&self) -> Option<String> {
-        let mut losses = self.losses();
-        // A script that removes the stack and then its folder wants that.
-        let is_present =
-            |name: &str| self.present.iter().any(|it| it.spec.annotations.name == name);
-        losses.extend(self.emptied(is_present));
+        let losses = self.losses();
         (!losses.is_empty()).then(|| {
             format!(
                 "nothing was deployed: this deploy {}; check that no compose file or variable is \
@@ -156,14 +151,6 @@ impl Plan {
         })
     }
 
-    /// The harm to those of the `services` whose host folder a user has emptied.
-    fn emptied(&self, services: impl Fn(&str) -> bool) -> Option<String> {
-        let mut effects = self.outcome.data_effects.iter();
-        let first =
-            effects.find(|it| it.kind == DataEffectKind::Emptied && services(&it.service))?;
-        Some(format!("starts a database without the data that {} had", first.data))
-    }
-
     fn losses(&self) -> Vec<String> {
         let left = self.data(DataEffectKind::LeftBehind);
         let dropped = self.data(DataEffectKind::Unprotected);
@@ -171,7 +158,11 @@ impl Plan {
         let dropped = (!dropped.is_empty()).then(|| format!("drops the {}", list(dropped)));
         let taken = self.data(DataEffectKind::Taken);
         let taken = (!taken.is_empty()).then(|| format!("takes {}", list(taken)));
-        left.into_iter().chain(dropped).chain(taken).collect()
+        let emptied = self.data(DataEffectKind::Emptied);
+        let emptied = (!emptied.is_empty()).then(|| {
+            format!("starts a database without the data that {} had (`swarm volume restore` can bring back a backup)", list(emptied))
+        });
+        left.into_iter().chain(dropped).chain(taken).chain(emptied).collect()
     }
 
     /// The data with this effect, as the plan names it.

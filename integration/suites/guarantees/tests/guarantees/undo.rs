@@ -50,6 +50,16 @@ pub(crate) struct Source {
     pub(crate) until: Instant,
 }
 
+impl Source {
+    /// Whether it is a state of that volume, or of that folder. The name of a folder's volume has its path.
+    pub(crate) fn is_of(&self, store: &str) -> bool {
+        let Some(folder) = store.strip_prefix("./") else { return self.name == store };
+        let path =
+            self.name.split_once("_host-folder.").and_then(|(_, rest)| rest.split('.').next());
+        path.is_some_and(|it| it.ends_with(&format!("-{folder}")))
+    }
+}
+
 fn instant<'de, D: Deserializer<'de>>(text: D) -> Result<Instant, D::Error> {
     String::deserialize(text)?.parse().map(to_instant).map_err(serde::de::Error::custom)
 }

@@ -181,6 +181,11 @@ fn story_folder_goes_back_with_its_stack_and_outlives_its_volume() {
     let _ = restored.follow("--snapshot", |it| shop.swarm(&format!("{} --yes", it.join(" ")))).ok();
     shop.has("mistake");
 
+    let _ = shop.swarm("up --project-name trial --data-from shop").ok();
+    assert_eq!(shop.node.inside("trial_db.1", "cat /var/lib/db/rows").ok(), "mistake");
+    let _ = shop.swarm("down --project-name trial --volumes --yes").ok();
+    assert!(!shop.swarm("volume ls --quiet").ok().contains("trial"));
+
     let by_name = shop.swarm(&format!("run --rm --volume {volume}:/data web:1 true"));
     assert!(by_name.stderr.contains("stands for a host folder"), "{by_name}");
     let history =
@@ -255,10 +260,16 @@ fn database_does_not_restart_on_its_emptied_folder_until_a_user_agrees() {
     let _ = shop.node.running("shop_db", 1);
 
     fill();
+    let _ = shop.swarm("stack backup shop").ok();
     let _ = shop.swarm("down").ok();
     fs::remove_dir_all(shop.path("pg")).unwrap();
-    let _ = shop.swarm("up").ok();
+    assert!(shop.swarm("up").refusal().contains("starts a database without the data"));
+    let _ = shop.swarm("up --yes").ok();
     assert_eq!(shop.node.inside("shop_db.1", "ls /var/lib/db").ok(), "");
+    let _ = shop.swarm("stack backup shop").ok();
+    let volume = shop.volume("pg");
+    let latest = shop.swarm(&format!("volume restore --yes {volume}"));
+    assert!(latest.refusal().contains("several origins"), "{latest}");
 }
 
 #[test]

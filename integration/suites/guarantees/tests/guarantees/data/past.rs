@@ -44,7 +44,7 @@ impl<'a> Past<'a> {
     pub(super) fn of(store: &'a str, witnesses: &'a [Witness], events: &'a [Event]) -> Self {
         let writers = witnesses.iter().filter(|it| it.release.store == store && it.found.is_some());
         let restores = events.iter().filter_map(|event| {
-            Some((event, event.restore.as_ref()?.volumes.iter().find(|it| it.name == store)?))
+            Some((event, event.restore.as_ref()?.volumes.iter().find(|it| it.is_of(store))?))
         });
         Self { store, writers: writers.collect(), events, restores: restores.collect() }
     }

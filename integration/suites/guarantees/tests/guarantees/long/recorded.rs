@@ -27,8 +27,8 @@ macro_rules! tests {
 }
 
 tests! {
-    auto_failover commands draining drill failover_alerts folders forecast former hardships hidden_copy
-    images interrupted_rollback log members moved old_copy order outcomes plans pool postgres promotion
-    readiness registry rehearsals rejoin releases remedies request_labels restores servers shutdown
-    snapshots space stops travel undo writers
+    auto_failover commands draining drill failover_alerts folder_restores folders forecast former
+    hardships hidden_copy images interrupted_rollback log members moved old_copy order outcomes plans
+    pool postgres promotion readiness registry rehearsals rejoin releases remedies request_labels
+    restores servers shutdown snapshots space stops travel undo writers
 }
