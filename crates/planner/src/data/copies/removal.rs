@@ -311,7 +311,9 @@ fn is_mounted(
     };
     // A host folder stays when its volume is removed, and gets a new one at its next start if it has data.
     if volume.is_some_and(|it| it.folder.is_some()) {
-        return removal == Removal::Prune
+        let is_needed =
+            removal == Removal::Prune || view.tasks_mounting(name).any(|it| it.wanted());
+        return is_needed
             && matches!(referrer, Referrer::Service(_))
             && mounter.has_volume(view, name, 1);
     }
