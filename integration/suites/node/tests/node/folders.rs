@@ -213,6 +213,7 @@ fn verified_folder_returns_to_its_path_after_all_hosts_are_lost() {
     let _ = shop.swarm("up").ok();
     let _ = shop.volume("pg");
     shop.store("saved");
+    let _ = shop.swarm("stack backup shop").ok();
     let _ = shop.swarm("stack backup --verify shop").ok();
     let _ = shop.swarm("backup").ok();
     let Project { dir, node } = shop;
