@@ -47,15 +47,21 @@ def refuse_rivals(stack: Stack) -> None:
     file.write_text(json.dumps({"services": {"db": service}}))
     bind = f"type=bind,source={source},target={target}"
 
-    def require_refusal(*command: str) -> None:
-        answer = stack.cluster.refusal(*command)
-        require(f"belongs to the database server {stack.service_name}.1" in answer, f"{command}: {answer}")
+    by_node = f"belongs to the database server {stack.service_name}.1"
+    # The managers see that two specs name the same folder, and refuse before they create anything.
+    for_services = "would have two writers" if stack.has_folder else by_node
 
-    require_refusal("run", "--rm", "--volume", f"{source}:{target}", image)
-    require_refusal("service", "create", "--name", name, "--constraint", on_m1, "--mount", bind, image)
-    swarm("service", "rm", name)
-    require_refusal("stack", "deploy", "--compose-file", str(file), name)
-    swarm("stack", "rm", name)
+    def require_refusal(reason: str, *command: str) -> None:
+        answer = stack.cluster.refusal(*command)
+        require(reason in answer, f"{command}: {answer}")
+
+    require_refusal(by_node, "run", "--rm", "--volume", f"{source}:{target}", image)
+    require_refusal(for_services, "service", "create", "--name", name, "--constraint", on_m1, "--mount", bind, image)
+    if not stack.has_folder:
+        swarm("service", "rm", name)
+    require_refusal(for_services, "stack", "deploy", "--compose-file", str(file), name)
+    if not stack.has_folder:
+        swarm("stack", "rm", name)
     stack.require_same_task()
 
 
