@@ -7,13 +7,16 @@
 
 mod choice;
 
+use std::path::Path;
+
 use swarm_types::object::folder::{FolderTie, HostFolder, is_socket};
 use swarm_types::object::task::data_hostname;
+use swarm_types::object::volume_folder::FOLDER_LEVEL;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::{SLOT, anonymous_prefix};
+use swarm_types::volume_names::{SLOT, anonymous_prefix, folder_volume_name};
 use swarm_types::{Refusal, Service, Task, TaskState, Volume};
 
 use super::{Txn, Writer};
@@ -139,10 +142,43 @@ impl Tables {
             let folders = Vec::from_iter(HostFolder::all(task).filter(|it| it.is_writable));
             let ties = self.side.folder_ties.iter();
             records.extend(ties.filter_map(|tie| self.recorded_in(tie, service, &folders)));
+            records.extend(self.recorded_for_fork(service, mounts));
         }
         let image = task.container().map_or("", |it| it.image.as_str());
         let stack = service.stack();
         Candidate { service: &service.name, stack, image, is_retired: false, records }
+    }
+
+    /// The names that the source's ties have for the folders whose copies a fork's service writes to.
+    fn recorded_for_fork(&self, service: &Annotations, mounts: &[Mount]) -> Vec<Recorded<'_>> {
+        let has_level = self.cluster.as_ref().is_some_and(|it| it.level >= FOLDER_LEVEL);
+        let Some(fork) = service.fields.fork.as_ref().filter(|_| has_level) else {
+            return Vec::new();
+        };
+        let mut records = Vec::new();
+        for tie in self.folder_ties(&fork.source) {
+            for folder in &tie.folders {
+                let Some(known_as) = tie.known_as.get(&folder.path) else { continue };
+                let is_copy = |mount: &Mount| {
+                    let mut above = Path::new(&folder.path).ancestors();
+                    mount.target == folder.target
+                        && above.any(|it| {
+                            mount.source
+                                == folder_volume_name(service.stack(), &it.to_string_lossy())
+                        })
+                };
+                if mounts.iter().any(is_copy) {
+                    let mounted = Mounted::AtSamePath;
+                    records.push(Recorded {
+                        service: &tie.service,
+                        image: &tie.image,
+                        known_as,
+                        mounted,
+                    });
+                }
+            }
+        }
+        records
     }
 
     /// The name that a tie has for a service that writes to these folders.

@@ -183,6 +183,8 @@ fn story_folder_goes_back_with_its_stack_and_outlives_its_volume() {
 
     let _ = shop.swarm("up --project-name trial --data-from shop").ok();
     assert_eq!(shop.node.inside("trial_db.1", "cat /var/lib/db/rows").ok(), "mistake");
+    let [source, fork] = ["shop_db.1", "trial_db.1"].map(|it| shop.node.inside(it, "hostname"));
+    assert_eq!(fork.ok(), source.ok());
     let _ = shop.swarm("down --project-name trial --volumes --yes").ok();
     assert!(!shop.swarm("volume ls --quiet").ok().contains("trial"));
 
