@@ -101,9 +101,12 @@ impl NodeVolumes {
 
 /// The folders to which the task writes, and that could keep it on this node.
 fn candidates(task: &Task) -> Vec<HostFolder> {
+    if task.template.global {
+        return Vec::new();
+    }
     // The node does not know the number of replicas. The slot number is a lower bound.
     let mode = ServiceMode::Replicated { replicas: task.slot };
-    let user = FolderUse::of_template(&task.template, mode).filter(|_| !task.template.global);
+    let user = FolderUse::of_template(&task.template, mode);
     let mut folders = user.map(|it| it.folders).unwrap_or_default();
     folders.retain(|it| it.is_writable && !it.path.contains(PLACEHOLDER));
     folders

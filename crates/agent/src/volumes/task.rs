@@ -44,7 +44,7 @@ impl NodeVolumes {
                 let found = self.runtime.storage().reported_volume(name).await.map_err(failed)?;
                 let restarts = |server| task.service() == Some(server);
                 let loss = found.as_ref().and_then(|it| it.folder.as_ref()?.loss(restarts));
-                let mark = found.and_then(|volume| volume.mark).filter(|_| loss.is_none());
+                let mark = if loss.is_some() { None } else { found.and_then(|volume| volume.mark) };
                 self.require(name, mark.filter(|mark| required.accepts(mark))).await?;
                 continue;
             }

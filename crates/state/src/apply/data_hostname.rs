@@ -151,10 +151,10 @@ impl Tables {
 
     /// The names that the source's ties have for the folders whose copies a fork's service writes to.
     fn recorded_for_fork(&self, service: &Annotations, mounts: &[Mount]) -> Vec<Recorded<'_>> {
-        let has_level = self.cluster.as_ref().is_some_and(|it| it.level >= FOLDER_LEVEL);
-        let Some(fork) = service.fields.fork.as_ref().filter(|_| has_level) else {
+        let Some(fork) = &service.fields.fork else { return Vec::new() };
+        if self.cluster.as_ref().is_none_or(|it| it.level < FOLDER_LEVEL) {
             return Vec::new();
-        };
+        }
         let mut records = Vec::new();
         for tie in self.folder_ties(&fork.source) {
             for folder in &tie.folders {

@@ -92,7 +92,7 @@ impl Txn {
 
     /// Gives the volume of a host folder to the tasks that its node already has, so that a restore stops them too.
     pub(super) fn give_to_tasks(&mut self, volume: &Volume) -> Result<(), Refusal> {
-        let Some(node) = volume.node.filter(|_| volume.folder.is_some()) else { return Ok(()) };
+        let (Some(node), Some(_)) = (volume.node, &volume.folder) else { return Ok(()) };
         let tasks = self.tables.tasks.at_rows(self.tables.on_node(node, None));
         let tasks =
             tasks.filter(|it| it.may_run() && it.wanted() && !it.mounts_volume(volume.name()));

@@ -68,10 +68,11 @@ impl Record {
 
     pub(super) fn report(&self) -> io::Result<ReportedFolder> {
         let filled_by = self.filled_by.as_ref().and_then(|id| id.parse().ok());
+        let is_emptied = filled_by.is_some() && has_files(&self.real).is_ok_and(|has| !has);
         Ok(ReportedFolder {
             mount: self.mount.display().to_string(),
             is_unmounted: !Mounts::read()?.has(&self.mount),
-            emptied_under: filled_by.filter(|_| has_files(&self.real).is_ok_and(|has| !has)),
+            emptied_under: if is_emptied { filled_by } else { None },
         })
     }
 

@@ -132,12 +132,15 @@ pub fn read(dir: &Path, name: &str) -> Result<Option<Volume>, Error> {
     let record = Record::read(dir, name).map_err(Error::io("read a volume"))?;
     let own = links::files(dir, &dir.join(name));
     // While a folder gets another copy, a volume may have both a record and files of its own.
-    let in_folder = record.as_ref().filter(|_| !own.exists()).map(|it| it.real.clone());
+    let mountpoint = match &record {
+        Some(record) if !own.exists() => record.real.clone(),
+        _ => own,
+    };
     Ok(Some(Volume {
         name: name.into(),
         driver: DRIVER.into(),
         is_pooled: subvolume.is_some(),
-        mountpoint: in_folder.unwrap_or(own),
+        mountpoint,
         folder: record.map(|it| it.path),
         labels: meta.labels,
         options: meta.options,

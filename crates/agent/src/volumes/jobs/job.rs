@@ -103,11 +103,10 @@ impl Job {
             let name = volume.name();
             let copy = self.runtime().storage().reported_volume(name).await?.unwrap_or_default();
             // The backup of a database's emptied folder would become its newest one.
-            let mark =
-                copy.mark.filter(|_| copy.folder.is_none_or(|it| it.loss(|_| true).is_none()));
+            let is_lost = copy.folder.is_some_and(|it| it.loss(|_| true).is_some());
             self.runtime().storage().check_copyable(name).await?;
-            let is_current =
-                mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
+            let marks = copy.mark.zip(volume.required_copy());
+            let is_current = !is_lost && marks.is_some_and(|(mark, it)| it.accepts(&mark));
             match self.runtime().storage().volume(name).await? {
                 Some(source) if is_current => sources.push(source),
                 _ => return Err(JobFault::NotCurrent { volume: name.to_owned() }.into()),

@@ -185,8 +185,8 @@ impl Part<'_> {
         if self.restore.needs_pool {
             return stage_pooled(self.staging, copy, bytes).await;
         }
-        stage_plain(self.staging, copy, self.volume.folder.clone().filter(|_| self.replaces), bytes)
-            .await
+        let replaced = if self.replaces { self.volume.folder.clone() } else { None };
+        stage_plain(self.staging, copy, replaced, bytes).await
     }
 
     /// `saved_from` is the id of the volume that the `records` belong to.

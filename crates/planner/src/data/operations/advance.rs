@@ -62,9 +62,11 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
     // A task on that node may have got a volume for the same path meanwhile.
-    for (volume, own) in running.volumes.iter().filter(|_| operation.kind.switches_copy()) {
-        if let Err(fault) = check_folder_node(view, volume, own.node) {
-            return Some(fault);
+    if operation.kind.switches_copy() {
+        for (volume, own) in &running.volumes {
+            if let Err(fault) = check_folder_node(view, volume, own.node) {
+                return Some(fault);
+            }
         }
     }
     // Only these kinds fail without the current copy. A restore or a failover must also work while it is lost.

@@ -33,8 +33,11 @@ pub fn record_folders(
     ids: &mut IdSource,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
-    let user = use_of(view, &task.template)
-        .filter(|_| task.spec().container().is_some_and(|it| !it.attached));
+    // The job of `swarm run --like` only visits the folders of its service.
+    if task.spec().container().is_none_or(|it| it.attached) {
+        return changes;
+    }
+    let user = use_of(view, &task.template);
     let Some((user, node)) = user.zip(task.node.and_then(|id| view.node(&id))) else {
         return changes;
     };
@@ -118,9 +121,10 @@ pub(crate) fn check_request(
     kind: OperationKind,
     node: NodeId,
 ) -> Result<(), OperationFault> {
-    let Some(folder) = volume.folder.as_ref().filter(|_| volume.node != Some(node)) else {
+    let Some(folder) = &volume.folder else { return Ok(()) };
+    if volume.node == Some(node) {
         return Ok(());
-    };
+    }
     // That node has unpacked the archive among its volumes, which may be on another file system.
     if kind == OperationKind::Import {
         let name = volume.name();
@@ -215,12 +219,13 @@ pub(super) fn obstacle(
                 operation,
             });
         }
-        let successor =
-            home.and_then(|it| it.node).filter(|_| own_tie.map(|it| it.node) == volume.node);
         let fault = if is_home {
             locate(view, volume, |_| true).err()
+        } else if own_tie.map(|it| it.node) == volume.node {
+            // The tie has passed to a host with the same name.
+            home.and_then(|it| not_restored(view, volume, it.node?))
         } else {
-            successor.and_then(|node| not_restored(view, volume, node))
+            None
         };
         if let Some(fault) = fault {
             return Some(unusable(volume, &fault));
