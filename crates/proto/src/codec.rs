@@ -12,26 +12,26 @@ type Decoded<T> = Result<T, DecodeError>;
 /// Implements both conversions between a type and the message of the same name.
 ///
 /// Fields are given as `name: form`; those with another name on the wire follow after `as`, as
-/// `wire_name = name: form`. A clock offset that has one wire field for each direction comes last, as
-/// `offset { ahead - behind = name }`.
+/// `wire_name = name: form`. A value that has two wire fields comes last, as `pair { first, second = name: form }`,
+/// where the module `form` has `split` and `join`.
 macro_rules! mirror {
     ($ours:ident { $($name:ident: $form:ident),* $(,)? }
         $(as { $($wire:ident = $field:ident: $other:ident),* $(,)? })?
-        $(offset { $ahead:ident - $behind:ident = $offset:ident })?) => {
+        $(pair { $first:ident, $second:ident = $whole:ident: $pair:ident })?) => {
         mirror!($ours => $crate::v1::$ours { $($name: $form),* }
             $(as { $($wire = $field: $other),* })?
-            $(offset { $ahead - $behind = $offset })?);
+            $(pair { $first, $second = $whole: $pair })?);
     };
     ($ours:ident => $message:path { $($name:ident: $form:ident),* $(,)? }
         $(as { $($wire:ident = $field:ident: $other:ident),* $(,)? })?
-        $(offset { $ahead:ident - $behind:ident = $offset:ident })?) => {
+        $(pair { $first:ident, $second:ident = $whole:ident: $pair:ident })?) => {
         impl From<&$ours> for $message {
             fn from(it: &$ours) -> Self {
+                $(let ($first, $second) = $pair::split(&it.$whole);)?
                 Self {
                     $($name: $crate::codec::$form::enc(&it.$name),)*
                     $($($wire: $crate::codec::$other::enc(&it.$field),)*)?
-                    $($ahead: $crate::codec::span::enc(&it.$offset.lead()),
-                    $behind: $crate::codec::span::enc(&it.$offset.lag()),)?
+                    $($first, $second,)?
                 }
             }
         }
@@ -42,7 +42,7 @@ macro_rules! mirror {
                 Ok(Self {
                     $($name: $crate::codec::$form::dec(it.$name, stringify!($name))?,)*
                     $($($field: $crate::codec::$other::dec(it.$wire, stringify!($wire))?,)*)?
-                    $($offset: $crate::codec::offset::join(it.$ahead, it.$behind),)?
+                    $($whole: $pair::join(it.$first, it.$second)?,)?
                 })
             }
         }
@@ -438,9 +438,13 @@ pub(crate) mod offset {
         Ok(ClockOffset(it))
     }
 
-    /// Reads an offset that has one field for each direction, because level 2 knows only the first.
-    pub(crate) fn join(ahead: u64, behind: u64) -> ClockOffset {
-        ClockOffset(0_i64.saturating_add_unsigned(ahead).saturating_sub_unsigned(behind))
+    /// One field for each direction, because level 2 knows only the first.
+    pub(crate) fn split(it: &ClockOffset) -> (u64, u64) {
+        (super::span::enc(&it.lead()), super::span::enc(&it.lag()))
+    }
+
+    pub(crate) fn join(ahead: u64, behind: u64) -> Decoded<ClockOffset> {
+        Ok(ClockOffset(0_i64.saturating_add_unsigned(ahead).saturating_sub_unsigned(behind)))
     }
 }
 

@@ -69,7 +69,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     Ok(Entry {
         level: head.level,
         at: time::dec(head.at_ns, "at_ns")?,
-        clock_ahead: offset::join(head.clock_ahead_ns, head.clock_behind_ns),
+        clock_ahead: offset::join(head.clock_ahead_ns, head.clock_behind_ns)?,
         groups,
         check: maybe::dec(head.check, "check")?,
     })

@@ -101,7 +101,7 @@ pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
 }
 
 pub(crate) fn of_volume(volume: &Volume) -> Vec<Attribute> {
-    let moved = volume.activity.moved_from.iter().map(|copy| copy.node);
+    let moved = volume.activity.spare.moved().map(|(node, ..)| node);
     let nodes = moved.chain(volume.node).chain(volume.operations().map(|it| it.node));
     let folder = volume.folder.as_ref().map(|it| Attribute::Folder(it.path.as_str().into()));
     nodes.map(Attribute::Concerns).chain(folder).collect()

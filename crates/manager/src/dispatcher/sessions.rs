@@ -478,7 +478,7 @@ impl SessionRegistry {
     fn volume_changed(&self, volume: &Volume) {
         let nodes = volume.node.into_iter().chain(volume.operations().map(|it| it.node));
         let nodes = nodes.chain(volume.activity.standby.iter().map(|it| it.node));
-        let nodes = nodes.chain(volume.activity.superseded.iter().map(|it| it.node));
+        let nodes = nodes.chain(volume.activity.spare.iter().map(|it| it.node));
         nodes.filter_map(|node| self.session(&node)).for_each(|live| live.mark_volumes());
     }
 

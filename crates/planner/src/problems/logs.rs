@@ -75,7 +75,7 @@ pub(super) fn damaged_old_copies(view: &Snapshot) -> Vec<Problem> {
                 continue;
             };
             // Any other copy is the current one, or is listed as stale.
-            if volume.superseded_copy(node.id, name, copy.mark).is_none() {
+            if volume.spare_copy(node.id, name, copy.mark).is_none_or(|it| it.is_moved()) {
                 continue;
             }
             let host = node.reference(view.namesakes(node));

@@ -10,7 +10,7 @@ use swarm_types::spec::cluster::{
 use swarm_types::spec::quota::StackQuota;
 use swarm_types::{Cluster, Sensitive};
 
-use crate::codec::{addrs, id, maybe, mirror, need, small, words};
+use crate::codec::{addrs, id, maybe, mirror, need, offset, small, words};
 use crate::v1;
 
 mirror!(BackupConfig { repository: same, secret: same });
@@ -120,7 +120,7 @@ mirror!(SavedBackup {
     snapshot: same,
     content_hash: same,
     keys_hash: same,
-} as { taken_at_ns = taken_at: time } offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
+} as { taken_at_ns = taken_at: time } pair { clock_ahead_ns, clock_behind_ns = clock_ahead: offset });
 mirror!(Attempt { fault: maybe_fault, keys_hash: same } as { ended_at_ns = ended_at: time });
 mirror!(RootCa {
     cert: same,

@@ -27,6 +27,7 @@ mod requests;
 mod route;
 mod secret;
 mod service;
+mod spare_copy;
 pub(crate) mod task;
 mod task_spec;
 mod timeline;

@@ -13,7 +13,7 @@ use swarm_types::spec::service::{
 };
 use swarm_types::{Service, ServiceKind};
 
-use crate::codec::{id, ids, list, maybe, mirror, need, time, word, words};
+use crate::codec::{id, ids, list, maybe, mirror, need, offset, time, word, words};
 use crate::v1::service_mode as wire;
 use crate::{DecodeError, v1};
 
@@ -77,7 +77,7 @@ mirror!(JobStatus {
     last_execution_ns = last_execution: time,
     scheduled_until_ns = scheduled_until: time,
     last_missed_ns = last_missed: time,
-} offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
+} pair { clock_ahead_ns, clock_behind_ns = clock_ahead: offset });
 mirror!(RunResult { iteration: same, outcome: word, failures: same }
     as { ended_at_ns = ended_at: time, succeeded_at_ns = succeeded_at: time });
 mirror!(Gap {} as { after_ns = after: time, until_ns = until: time });

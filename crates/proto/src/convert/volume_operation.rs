@@ -1,16 +1,17 @@
 //! Operations on volumes, and the jobs of nodes.
 
-use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
+use swarm_types::object::old_copy::{LostWrites, OldCopy};
 use swarm_types::object::volume_job::{
     AnnouncedPause, BackupRepository, ImagePull, ObsoleteCopy, VolumeJob,
 };
 use swarm_types::object::volume_operation::{
-    BackupRecord, MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase,
-    OperationProgress, OrphanedWriter, PhaseResult, ReleasePoint, StandbyCopy, VolumeActivity,
+    BackupRecord, Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress,
+    OrphanedWriter, PhaseResult, ReleasePoint, StandbyCopy, VolumeActivity,
 };
 use swarm_types::object::volume_restore::{Restore, StackRestore};
 
-use crate::codec::{mirror, words};
+use super::spare_copy;
+use crate::codec::{mirror, offset, words};
 
 words! {
     OperationKind {
@@ -34,9 +35,7 @@ mirror!(VolumeActivity {
     is_retired: same,
     leaves_pool: same,
     standby: maybe,
-    moved_from: list,
     old_copies: list,
-    superseded: list,
     failed_targets: ids,
     orphaned_writer: maybe,
 } as {
@@ -45,7 +44,7 @@ mirror!(VolumeActivity {
     min_history_ns = min_history: maybe_span,
     gave_way_at_ns = gave_way_at: maybe_time,
     round_times_ns = round_times: spans,
-});
+} pair { moved_from, superseded = spare: spare_copy });
 mirror!(OrphanedWriter { service: same } as { lease_ends_at_ns = lease_ends_at: maybe_time });
 mirror!(ReleasePoint { first: same, last: same, warning: maybe_fault });
 mirror!(Operation {
@@ -93,8 +92,7 @@ mirror!(BackupRecord { snapshot: same, position: maybe, is_partial: same, revisi
 mirror!(StandbyCopy { node: id, name: same, snapshot: same, position: maybe } as {
     taken_at_ns = taken_at: time,
     round_started_at_ns = round_started_at: time,
-} offset { clock_ahead_ns - clock_behind_ns = clock_ahead });
-mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
+} pair { clock_ahead_ns, clock_behind_ns = clock_ahead: offset });
 mirror!(OldCopy {
     generation: same,
     name: same,
@@ -105,15 +103,6 @@ mirror!(OldCopy {
     revision: maybe,
     continued_from: maybe,
 } as { left_at_ns = left_at: time, rewound_to_ns = rewound_to: maybe_time });
-mirror!(SupersededCopy {
-    node: id,
-    generation: same,
-    name: same,
-    snapshot: same,
-    awaits_round: same,
-    joins_history: same,
-    is_unfinished: same
-});
 mirror!(ObsoleteCopy { name: same, copy: maybe_id, snapshot: same, keep_as: maybe });
 mirror!(LostWrites { node: id } as { since_ns = since: time, until_ns = until: time });
 mirror!(VolumeJob {

@@ -280,9 +280,8 @@ impl Txn {
         let lineage =
             if self.has_same_data(old, node, &copy) { old.activity.lineage } else { generation };
         // These copies have the data of the old generation, which may now be their only trace.
-        activity.superseded.clear();
-        let (standby, moved_from, orphaned_writer) = Default::default();
-        let activity = VolumeActivity { lineage, standby, moved_from, orphaned_writer, ..activity };
+        let (standby, spare, orphaned_writer) = Default::default();
+        let activity = VolumeActivity { lineage, standby, spare, orphaned_writer, ..activity };
         let removed_hostname = String::new();
         let images = if copy.has_data() { old.images.clone() } else { Vec::new() };
         Ok(Volume { node, copy, images, generation, removed_hostname, activity, ..old.clone() })

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::fault::OperationFault;
+use swarm_types::object::spare_copy::SpareCopies;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
     OperationKind, OperationOutcome, OperationPhase, OperationProgress, OrphanedWriter,
@@ -254,16 +255,11 @@ impl Txn {
     /// delete a copy.
     pub(super) fn forget_volume_operations(&mut self) -> Result<(), Refusal> {
         let volumes = self.tables.volumes.into_iter().map(|(_, volume)| Volume::clone(volume));
-        let affected = |it: &Volume| {
-            it.operation().is_some()
-                || !it.activity.moved_from.is_empty()
-                || !it.activity.superseded.is_empty()
-        };
+        let affected = |it: &Volume| it.operation().is_some() || !it.activity.spare.is_empty();
         for mut volume in volumes.filter(affected).collect::<Vec<_>>() {
             volume.activity.operation = None;
             self.resume_after_restore(&volume)?;
-            volume.activity.moved_from = Vec::new();
-            volume.activity.superseded = Vec::new();
+            volume.activity.spare = SpareCopies::default();
             volume.activity.standby_round = None;
             volume.activity.snapshot = None;
             self.update(volume, Writer::Planner)?;

@@ -20,6 +20,7 @@ pub mod revision;
 pub mod secret;
 pub mod service;
 pub mod space;
+pub mod spare_copy;
 pub mod storage;
 pub mod task;
 pub mod user;

@@ -34,35 +34,6 @@ pub struct OldCopy {
     pub continued_from: Option<Position>,
 }
 
-/// A copy that the current copy has made unnecessary. A reset, an adoption and a restore without history drop
-/// these records, because the copy may then be the only trace of the earlier data.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SupersededCopy {
-    /// Its node.
-    pub node: NodeId,
-    /// As in [`OldCopy`].
-    pub generation: u64,
-    /// As in [`OldCopy`].
-    pub name: String,
-    /// For the old copy of a failover: the snapshot of the standby copy that replaced it. The old copy
-    /// stays if it has later writes.
-    pub snapshot: String,
-    /// It stays until the next complete round, which may need its snapshot as the parent.
-    pub awaits_round: bool,
-    /// Its operation did not finish, so its node may report it late, or never.
-    pub is_unfinished: bool,
-    /// A restore has replaced it, and its node keeps its data as a snapshot.
-    pub joins_history: bool,
-}
-
-impl SupersededCopy {
-    /// True if this is the record of the volume's copy with that name and mark.
-    #[must_use]
-    pub fn describes(&self, name: &str, mark: &CopyMark) -> bool {
-        self.generation == mark.generation && (self.name.is_empty() || self.name == name)
-    }
-}
-
 /// The period whose writes are only in an old copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LostWrites {
@@ -161,18 +132,6 @@ impl Volume {
     pub fn old_copy(&self, name: &str, mark: Option<CopyMark>) -> Option<&OldCopy> {
         let mark = mark.filter(|mark| mark.volume == self.id)?;
         self.activity.old_copies.iter().find(|it| it.describes(name, &mark))
-    }
-
-    /// The record that lets `node` remove its copy with that name and mark.
-    #[must_use]
-    pub fn superseded_copy(
-        &self,
-        node: NodeId,
-        name: &str,
-        mark: Option<CopyMark>,
-    ) -> Option<&SupersededCopy> {
-        let mark = mark.filter(|mark| mark.volume == self.id)?;
-        self.activity.superseded.iter().find(|it| it.node == node && it.describes(name, &mark))
     }
 
     /// Why and when an old copy was left, such as `replaced by restore on 2026-03-01 14:05 UTC`.

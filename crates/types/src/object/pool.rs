@@ -80,9 +80,8 @@ pub fn pool_leftovers<'n, 'v>(
         let old = volume.old_copy(&copy.name, copy.mark);
         let is_converted = old.is_some_and(|old| old.cause == Some(OperationKind::Convert));
         if !is_converted {
-            let record = volume.superseded_copy(node.id, &copy.name, copy.mark)?;
-            // A failover or a restore has left it, so it may have later writes.
-            if !record.snapshot.is_empty() || record.joins_history {
+            let record = volume.spare_copy(node.id, &copy.name, copy.mark)?;
+            if record.is_moved() || record.may_be_ahead() {
                 return None;
             }
         }

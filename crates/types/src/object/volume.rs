@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::Meta;
 use super::lease::VolumeLease;
+use super::spare_copy::SpareRole;
 use super::volume_folder::{ReportedFolder, VolumeFolder};
 use super::volume_image::{ImageGuard, ImageRecord};
 use super::volume_operation::{
@@ -170,12 +171,11 @@ impl Volume {
         if standby.is_some_and(|it| it.name == name) {
             return Some(CopyRole::Standby);
         }
-        let mut moved = self.activity.moved_from.iter();
-        if moved.any(|it| it.node == node && mark.is_some_and(|mark| mark.id == it.copy)) {
-            return Some(CopyRole::Moved);
-        }
-        if self.superseded_copy(node, name, mark).is_some_and(|it| it.snapshot.is_empty()) {
-            return Some(CopyRole::Obsolete);
+        match self.spare_copy(node, name, mark).map(|it| &it.role) {
+            Some(SpareRole::Moved { .. }) => return Some(CopyRole::Moved),
+            // It stays if it has later writes, and is then a stale copy.
+            Some(SpareRole::FailedOver { .. }) | None => {}
+            Some(_) => return Some(CopyRole::Obsolete),
         }
         let operation = self.operations().find(|it| it.node == node && it.copy == name);
         operation.map(|_| CopyRole::Incoming)
@@ -229,7 +229,7 @@ pub enum CopyRole {
     Incoming,
     /// The source of a move or a conversion, which the leader removes after 7 days.
     Moved,
-    /// A former standby copy, or the copy of a failed round. Its node removes it.
+    /// Any other [spare copy](super::spare_copy). Its node removes it.
     Obsolete,
 }
 

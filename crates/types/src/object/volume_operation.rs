@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
-use super::old_copy::{OldCopy, SupersededCopy};
+use super::old_copy::OldCopy;
+use super::spare_copy::SpareCopies;
 use super::volume_restore::Restore;
 use crate::fault::{OperationFault, OperationWarning};
 use crate::history::StackRevision;
 use crate::timeline::{Position, Stamp};
 use crate::volume_policy::Retention;
-use crate::{ClockOffset, ClusterTime, CopyId, NodeId, OperationId, Timestamp};
+use crate::{ClockOffset, ClusterTime, NodeId, OperationId, Timestamp};
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -57,10 +58,8 @@ pub struct VolumeActivity {
     pub gave_way_at: Option<ClusterTime>,
     /// The nodes that could not receive a round since the last complete one, the latest last.
     pub failed_targets: Vec<NodeId>,
-    /// The copies that their nodes remove without an order of a user, oldest first.
-    pub superseded: Vec<SupersededCopy>,
-    /// Sources of completed moves and conversions that still exist, oldest first.
-    pub moved_from: Vec<MovedCopy>,
+    /// The copies that their nodes remove without an order of a user.
+    pub spare: SpareCopies,
     /// When and why copies were left, oldest first.
     pub old_copies: Vec<OldCopy>,
     /// A task on the current copy that the managers have given up. Its node has not confirmed its end.
@@ -171,7 +170,7 @@ pub enum OperationKind {
     Standby,
     /// Makes the standby copies of a group current.
     Failover,
-    /// Deletes the source of a completed move.
+    /// Nothing starts it, but stored outcomes name it.
     Cleanup,
 }
 
@@ -267,8 +266,7 @@ pub struct Operation {
     /// The result of this volume's node for the current phase, while other nodes still work. While a fork's
     /// restore is `Stopping`: a result of its copy that has warnings.
     pub reported: Option<PhaseResult>,
-    /// Name of the other copy on `node`. For a cleanup, the id in its mark. Empty for a backup and a
-    /// check.
+    /// Name of the other copy on `node`. Empty for a backup and a check.
     pub copy: String,
     /// `None` unless it is a restore.
     pub restore: Option<Restore>,
@@ -375,17 +373,6 @@ impl StandbyCopy {
     pub fn stamp(&self) -> Stamp {
         Stamp { time: self.wall_taken_at(), position: self.position }
     }
-}
-
-/// The source of a completed move.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MovedCopy {
-    /// Its node.
-    pub node: NodeId,
-    /// The id in its mark.
-    pub copy: CopyId,
-    /// When the move ended.
-    pub moved_at: ClusterTime,
 }
 
 /// The successful end of a phase, as the node reports it.

@@ -225,9 +225,9 @@ impl NodeVolumes {
             let JobList { adopted, moved, .. } =
                 list.borrow_and_update().clone().unwrap_or_default();
             for volume in &moved {
-                for source in &volume.activity.moved_from {
+                for (_, copy, _) in volume.activity.spare.moved() {
                     if let Err(error) =
-                        self.runtime.storage().set_aside_copy(volume.name(), source.copy).await
+                        self.runtime.storage().set_aside_copy(volume.name(), copy).await
                     {
                         warn!(volume = volume.name(), %error, "cannot rename the source of a move; retrying");
                     }

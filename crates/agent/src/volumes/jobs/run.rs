@@ -81,10 +81,9 @@ impl Job {
             OperationKind::Snapshot => Box::pin(restore_point::take(self)),
             OperationKind::Check => Box::pin(backup::check(self)),
             OperationKind::Expire => Box::pin(backup::expire(self)),
-            OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),
             OperationKind::Failover => Box::pin(self.prepare_failover()),
-            OperationKind::Import => {
-                Box::pin(ready(Err(CopyFailure::bug("a node has no job in an import"))))
+            OperationKind::Import | OperationKind::Cleanup => {
+                Box::pin(ready(Err(CopyFailure::bug("a node has no job in this operation"))))
             }
         }
     }
@@ -97,17 +96,6 @@ impl Job {
         }
         pull_images(&self.node, &self.spec.images).await?;
         self.node.task_mounters(self.names()).await?;
-        Ok(PhaseResult::of(OperationPhase::Copying))
-    }
-
-    /// Deletes the source of a move.
-    async fn remove_moved_copy(&self) -> Result<PhaseResult, CopyFailure> {
-        for copy in self.runtime().storage().reported_volumes().await? {
-            if let Some(mark) = copy.mark.filter(|mark| mark.id.as_str() == self.operation.copy) {
-                self.node.check_only_tasks(&copy.name).await?;
-                self.runtime().storage().remove_stale_copy(&copy.name, mark.id).await?;
-            }
-        }
         Ok(PhaseResult::of(OperationPhase::Copying))
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::advice::{Loss, Remedy};
+use swarm_types::object::spare_copy::SpareRole;
 use swarm_types::timeline::Lineage;
 use swarm_types::{Node, NodeId, Service, Volume, VolumeId};
 
@@ -86,9 +87,8 @@ fn former_standby_with_history(view: &Snapshot, volume: &Volume) -> Option<NodeI
     if volume.activity.standby.is_some() || period(view, volume).is_none() {
         return None;
     }
-    let former = volume.activity.superseded.iter().rfind(|copy| {
-        // Of the copies that wait for a round, only standby copies have a name.
-        let was_standby = copy.awaits_round && !copy.name.is_empty() && !copy.is_unfinished;
+    let former = volume.activity.spare.iter().rfind(|copy| {
+        let was_standby = copy.awaits_round && matches!(copy.role, SpareRole::Unused(_));
         let is_elsewhere = Some(copy.node) != volume.node;
         let is_reachable = view.node(&copy.node).is_some() && !view.is_down(copy.node);
         was_standby && is_elsewhere && is_reachable

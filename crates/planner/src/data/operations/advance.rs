@@ -71,10 +71,7 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
     }
     // Only these kinds fail without the current copy. A restore or a failover must also work while it is lost.
     let needs_source = operation.kind.is_transfer()
-        || matches!(
-            operation.kind,
-            OperationKind::Backup | OperationKind::Convert | OperationKind::Cleanup
-        );
+        || matches!(operation.kind, OperationKind::Backup | OperationKind::Convert);
     if !needs_source {
         return None;
     }

@@ -10,7 +10,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase, Volum
 use swarm_types::{ClusterTime, Reason, Service, Task, TaskState, Volume};
 
 use super::running::{Running, Step, VolumeDecision};
-use super::{obsolete, retry};
+use super::{retry, spare};
 use crate::data::copies::pool::{log_awaits_stop, storage};
 use crate::data::copies::standby::{INIT_PERIOD, initializes_until};
 use crate::data::placement::group::{VolumeGroup, tasks_of};
@@ -161,7 +161,7 @@ pub(super) fn withdraw(
     let mut decision = VolumeDecision::default();
     for &(volume, operation) in &running.volumes {
         let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
-        obsolete::leave_unfinished(&mut activity, operation);
+        spare::leave_unfinished(&mut activity, operation);
         // It has given way to a release, and starts again later.
         if !is_needless {
             retry::record_giving_way(operation, now, &mut activity);

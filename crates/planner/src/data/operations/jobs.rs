@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::object::spare_copy::SpareCopy;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_job::{ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
@@ -96,7 +97,7 @@ fn for_node(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
     volume.activity.outcomes.clear();
     volume.activity.old_copies.clear();
-    volume.activity.superseded.clear();
+    volume.activity.spare.retain(SpareCopy::is_moved);
     volume.activity.operation = None;
     volume.activity.standby_round = None;
     volume.activity.snapshot = None;
@@ -150,7 +151,7 @@ pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
 }
 
 /// The volumes that have moved away from the node, while their old copy there still has their name. A
-/// container could otherwise write to a copy that the next cleanup deletes.
+/// container could otherwise write to a copy that its node deletes later.
 #[must_use]
 pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     view.volumes_concerning(node)
@@ -165,7 +166,6 @@ fn has_left_named_copy(view: &Snapshot, volume: &Volume, node: NodeId) -> bool {
     if volume.node == Some(node) {
         return false;
     }
-    let named_copy = || view.node(&node)?.volume(volume.name())?.mark;
-    let mut sources = volume.activity.moved_from.iter().filter(|source| source.node == node);
-    sources.any(|source| named_copy().is_some_and(|mark| mark.id == source.copy))
+    let mark = view.node(&node).and_then(|it| it.volume(volume.name())?.mark);
+    volume.spare_copy(node, volume.name(), mark).is_some_and(SpareCopy::is_moved)
 }

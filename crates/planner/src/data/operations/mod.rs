@@ -18,7 +18,8 @@
 //! its part, and [`report`] handles its answer. [`advance`] stops tasks, and ends an operation that has
 //! lost a node. The switch makes the new copies of a group current in one write. Every failure before
 //! it leaves the current copies as they are.
-//! [`retry`] delays the next attempt, and [`obsolete`] lists the copies that nodes remove.
+//! [`retry`] delays the next attempt, [`spare`] records the copies that are left, and [`obsolete`] decides
+//! which of them nodes remove.
 
 mod advance;
 mod budget;
@@ -35,6 +36,7 @@ mod report;
 pub(crate) mod restore;
 mod retry;
 pub(crate) mod running;
+mod spare;
 mod stack_stop;
 mod start;
 mod timer;

@@ -21,7 +21,7 @@ use swarm_types::{Change, ClockReading, ClusterTime, IdSource, Meta, NodeId, Ope
 use super::advance::fault;
 use super::failover::with_advice;
 use super::running::{Running, VolumeDecision, ended};
-use super::{obsolete, point};
+use super::{point, spare};
 use crate::data::copies::repository::damage_of_original;
 use crate::data::copies::standby::{is_reported, record_round_time};
 use crate::data::placement::group::VolumeGroup;
@@ -285,10 +285,7 @@ fn record(
                     position,
                 };
                 record_round(&mut activity, copy, is_idle, now);
-                obsolete::release(view, volume, &mut activity);
-            }
-            OperationKind::Cleanup => {
-                activity.moved_from.retain(|source| source.copy.as_str() != operation.copy);
+                spare::after_round(view, volume, &mut activity);
             }
             _ => {}
         }
@@ -324,7 +321,7 @@ fn record_round(
         // An idle round has made no new copy, so the earlier one stays.
         copy.name = earlier.name;
     } else {
-        obsolete::leave_standby(activity);
+        spare::leave_standby(activity);
     }
     activity.standby = Some(copy);
     activity.forget_failures();

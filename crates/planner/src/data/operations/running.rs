@@ -9,10 +9,9 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault, OperationWarning};
 use swarm_types::object::node::NodeState;
-use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::spare_copy::SpareRole;
 use swarm_types::object::volume_operation::{
-    MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, PhaseResult,
-    VolumeActivity,
+    Operation, OperationKind, OperationOutcome, OperationPhase, PhaseResult, VolumeActivity,
 };
 use swarm_types::timeline::Position;
 use swarm_types::{
@@ -20,15 +19,10 @@ use swarm_types::{
 };
 
 use super::failover::automatic;
-use super::{failover, obsolete, point_repeat, restore, retry};
-use crate::data::copies::pool::is_pooled;
+use super::{failover, point_repeat, retry, spare};
 use crate::data::copies::repository::record_damage;
-use crate::data::placement::group::VolumeGroup;
 use crate::data::policy::history::stack_revision;
 use crate::facts::node_names::node_name;
-
-/// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
-const MAX_MOVED: usize = 16;
 
 /// Changes of volumes that must be committed together.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -230,12 +224,12 @@ impl<'v> Running<'v> {
             // `AdoptVolume` clears the records of the volume's other copies, so those that stay valid are written
             // again after it.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
-            if let Some(mut kept) = continued(view, volume, operation, activity, now) {
+            if let Some(mut kept) = spare::after_switch(view, volume, operation, activity, now) {
                 // After a failover, a record with a snapshot lets the old node remove its copy if nothing was written
                 // since. A group drops these records and keeps all old copies: the later writes in one of them, such
                 // as a log, are useless without the others.
                 if self.volumes.len() > 1 {
-                    kept.superseded.retain(|record| record.snapshot.is_empty());
+                    kept.spare.retain(|it| !matches!(it.role, SpareRole::FailedOver { .. }));
                 }
                 decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(kept)));
             }
@@ -264,64 +258,6 @@ impl<'v> Running<'v> {
     }
 }
 
-/// The volume's activity after a switch, with the records that let nodes remove its other copies later. That is
-/// safe if the new copy has the same data, or if the history can undo the restore. Otherwise returns `None`: the
-/// other copies may be the only trace of the earlier data, and stay until a user removes them.
-fn continued(
-    view: &Snapshot,
-    volume: &Volume,
-    operation: &Operation,
-    mut activity: VolumeActivity,
-    now: ClusterTime,
-) -> Option<VolumeActivity> {
-    let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { return None };
-    if operation.kind == OperationKind::Restore {
-        // Return `None` unless the history keeps the replaced copy's data as a snapshot.
-        restore::kept_for(view, volume)?;
-        obsolete::leave_to_history(&mut activity, volume);
-        activity.forget_failures();
-        return Some(activity);
-    }
-    // The labels are read again, because one may have returned after the tasks were told to stop.
-    let leaves_pool = operation.kind == OperationKind::Convert
-        && !VolumeGroup::of(view, volume).needs_pool()
-        && is_pooled(view, volume);
-    activity.leaves_pool |= leaves_pool;
-    if operation.kind.has_last_pass() {
-        let arrives_at_standby =
-            activity.standby.as_ref().is_some_and(|standby| standby.node == operation.node);
-        // The standby copy is given up if the volume moves to its node. One on a third node stays valid, unless the
-        // volume leaves the pool: it would then keep that node's pool in use for nothing.
-        if arrives_at_standby || leaves_pool {
-            obsolete::leave_standby(&mut activity);
-        }
-        let old_node = volume.node?;
-        activity.moved_from.push(MovedCopy { node: old_node, copy, moved_at: now });
-        let excess = activity.moved_from.len().saturating_sub(MAX_MOVED);
-        activity.moved_from.drain(..excess);
-    } else if operation.kind == OperationKind::Failover {
-        // The copies in `moved_from` are deleted after a while. One from a move after the last round has writes
-        // that the standby copy lacks, so its record is dropped and the copy stays.
-        let last_round = activity.standby.as_ref().map(|standby| standby.round_started_at);
-        activity.moved_from.retain(|source| last_round.is_some_and(|at| source.moved_at <= at));
-        obsolete::leave_current(&mut activity, volume);
-        activity.orphaned_writer = None;
-    } else {
-        // An import brings unrelated data.
-        return None;
-    }
-    // The next standby round may send only the changes since one of these copies, so they stay until then.
-    // Outside the pool, no round follows.
-    for record in &mut activity.superseded {
-        record.awaits_round = !leaves_pool;
-    }
-    if operation.kind == OperationKind::Move {
-        obsolete::leave_earlier_sources(view, operation.node, &mut activity);
-    }
-    activity.forget_failures();
-    Some(activity)
-}
-
 /// The activity of a volume after its operation has ended with that outcome.
 pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
     let mut activity = volume.activity.clone();
@@ -329,7 +265,7 @@ pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivi
     if let Some(fault) = &outcome.fault {
         retry::record_failure(volume, outcome.kind, fault, &mut activity);
         if let Some(operation) = &operation {
-            obsolete::leave_unfinished(&mut activity, operation);
+            spare::leave_unfinished(&mut activity, operation);
         }
     }
     if let Some(operation) = &operation {

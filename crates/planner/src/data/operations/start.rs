@@ -22,7 +22,7 @@ use super::budget;
 use super::failover::{as_move, standby_node};
 use super::refusal::OperationRefusal;
 use super::running::{Running, VolumeDecision, ended};
-use super::{obsolete, restore, retry, whole_stack};
+use super::{restore, retry, spare, whole_stack};
 use crate::data::images::automatic::Ephemeral;
 use crate::data::placement::folder_volumes::{self, check_folder_node};
 use crate::data::placement::folders::check_move;
@@ -96,10 +96,10 @@ impl OperationRequest {
 
     /// The new operation as `volume` records it. `node` becomes [`Operation::node`].
     pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: ClusterTime) -> Operation {
-        use OperationKind::{Backup, Check, Cleanup, Expire, Failover, Import};
+        use OperationKind::{Backup, Check, Expire, Failover, Import};
         let copy = match self.kind {
-            // These make no copy. An import or a cleanup names one that exists.
-            Backup | Check | Cleanup | Expire | Import => self.copy.clone(),
+            // These make no copy. An import names one that exists.
+            Backup | Check | Expire | Import => self.copy.clone(),
             OperationKind::Snapshot => String::new(),
             // A failover switches to the existing standby copy.
             Failover => match &volume.activity.standby {
@@ -247,7 +247,7 @@ fn end_replaced(
         if is_scheduled {
             // Without an outcome, the replaced operation is due again afterwards.
             *updated.activity.running_mut(kind) = None;
-            obsolete::leave_unfinished(&mut updated.activity, operation);
+            spare::leave_unfinished(&mut updated.activity, operation);
             if kind == OperationKind::Convert {
                 retry::record_giving_way(operation, now, &mut updated.activity);
             }
@@ -479,9 +479,8 @@ fn requested_node(
     if let Some(ready_node) = ready(view, node) {
         return Ok(ready_node.id);
     }
-    // Checks, cleanups and restores from a node's own history can't run elsewhere.
-    let is_tied_to_node = matches!(request.kind, OperationKind::Check | OperationKind::Cleanup)
-        || request.has_local_source();
+    // Checks and restores from a node's own history can't run elsewhere.
+    let is_tied_to_node = request.kind == OperationKind::Check || request.has_local_source();
     let hint = if is_tied_to_node { "" } else { "choose another one with --node" };
     Err(not_ready(view, node, hint))
 }

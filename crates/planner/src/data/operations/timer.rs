@@ -1,5 +1,5 @@
-//! Starts the operations that are due: backups, conversions, standby copies, checks of repositories, and
-//! the removal of the source of a move. Also names those that have failed or are overdue.
+//! Starts the operations that are due: backups, conversions, standby copies and checks of repositories. Also
+//! names those that have failed or are overdue.
 //!
 //! All times follow from the state, so a new leader neither repeats nor skips a run. Schedules of backups
 //! follow the wall clock. Intervals follow the cluster's clock.
@@ -12,16 +12,14 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault, ProtectionFault};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
-use swarm_types::object::volume_operation::{
-    MovedCopy, Operation, OperationKind, OperationOutcome,
-};
+use swarm_types::object::volume_operation::{Operation, OperationKind, OperationOutcome};
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 
 use super::budget::has_turn;
 use super::running::{Step, VolumeDecision, ended};
 use super::start::{Checked, OperationRequest, check};
-use super::{conversion, retry, whole_stack};
+use super::{conversion, retry, spare, whole_stack};
 use crate::data::copies::pool::chooses_storage;
 use crate::data::copies::standby::{first_round_delayed_until, last_migration, needs_early_round};
 use crate::data::copies::status::VolumeStatus;
@@ -34,9 +32,6 @@ use crate::plan::builder::PlanBuilder;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Number of old copies left by moves that are retained for a week. Older ones would fill the disks of a
-/// volume that moves often.
-const RETAINED_SOURCES: usize = 3;
 /// A standby round may take one interval before the copy is overdue, and at least this time.
 const MIN_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Maximum clock skew between two leaders that does not cause a repeated backup.
@@ -59,6 +54,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         return Step::Wait(None);
     }
     start_due(builder, volume)
+        .or_else(|| spare::expire_source(builder.view, volume, builder.now))
         .or_else(|| follow_label(builder, volume))
         .or_else(|| conversion::move_log(builder.view, volume, builder.now))
 }
@@ -67,7 +63,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 /// group into the pool or out of it. It also drops the records that no longer apply.
 fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
-    let awaits_round = volume.activity.superseded.iter().any(|copy| copy.awaits_round);
+    let awaits_round = volume.activity.spare.iter().any(|copy| copy.awaits_round);
     let may_convert = chooses_storage(volume) && volume.copy.has_data();
     if !may_convert && !awaits_round {
         return Step::Wait(None);
@@ -78,7 +74,7 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     // Without their records they become stale copies, which a user removes.
     if awaits_round && group.standby_interval().is_none() {
         let mut activity = volume.activity.clone();
-        activity.superseded.retain(|copy| !copy.awaits_round);
+        activity.spare.retain(|copy| !copy.awaits_round);
         let mut decision = VolumeDecision::default();
         decision.set(volume, activity);
         return Step::Decide(decision);
@@ -97,7 +93,7 @@ fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     }
 }
 
-/// Starts the first backup, check, cleanup or standby round that is due. Otherwise waits for the next one.
+/// Starts the first backup, check or standby round that is due. Otherwise waits for the next one.
 fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
@@ -133,10 +129,6 @@ fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 
 /// Whether the group has any use for an operation of that kind now.
 fn is_needed(view: &Snapshot, group: &VolumeGroup<'_>, kind: OperationKind) -> bool {
-    // The copy that a move has left takes space even if no service uses the volume.
-    if kind == OperationKind::Cleanup {
-        return true;
-    }
     // Without a service the data does not change, and new backups would only expire old ones.
     if group.services.is_empty() {
         return false;
@@ -174,21 +166,8 @@ fn start(
     if kind == OperationKind::Backup && awaits_reader(view, volume, now) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
-    let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
+    let request = OperationRequest::new(builder.operation_id(), kind, volume.name());
     let mut decision = VolumeDecision::default();
-    if kind == OperationKind::Cleanup
-        && let Some(moved) = volume.activity.moved_from.first()
-    {
-        // The old copy is already gone, so only its record is left to remove.
-        if !is_still_reported(view, volume, moved) {
-            let mut activity = volume.activity.clone();
-            activity.moved_from.remove(0);
-            decision.set(volume, activity);
-            return Step::Decide(decision);
-        }
-        request.node = Some(moved.node);
-        request.copy = moved.copy.to_string();
-    }
     match check(view, volume, &request, now) {
         Ok(checked) => {
             // Another volume of the group has an operation that excludes this one.
@@ -311,21 +290,13 @@ fn awaits_adoption(view: &Snapshot, volume: &Volume) -> bool {
     matches!(volume.copy, CurrentCopy::Adopted(_)) && is_readable(view, volume)
 }
 
-/// Whether the old copy that a move has left is still in its node's report.
-fn is_still_reported(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
-    let Some(node) = view.node(&moved.node) else { return false };
-    let mut marks = node.volumes.iter().filter_map(|copy| copy.mark);
-    marks.any(|mark| mark.volume == volume.id && mark.id == moved.copy)
-}
-
 /// When each operation is due next.
 fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, ClusterTime)> {
-    use OperationKind::{Backup, Check, Cleanup, Standby};
+    use OperationKind::{Backup, Check, Standby};
     let policy = policy(volume);
     let all = [
         (Backup, next_backup_at(builder, volume, &policy)),
         (Check, check_due_at(volume)),
-        (Cleanup, cleanup_due_at(volume)),
         (Standby, policy.standby.and_then(|interval| round_due_at(builder, volume, interval))),
     ];
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
@@ -365,17 +336,6 @@ fn check_due_at(volume: &Volume) -> Option<ClusterTime> {
         Some(last) => last.ended_at.after(24 * HOUR),
         None => volume.meta.created_at.after(WEEK),
     })
-}
-
-/// When the oldest copy that a move has left behind is removed; `None` without such a copy.
-fn cleanup_due_at(volume: &Volume) -> Option<ClusterTime> {
-    let sources = &volume.activity.moved_from;
-    let retention = if sources.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
-    let expires_at = sources.first()?.moved_at.after(retention);
-    match failure(volume, OperationKind::Cleanup) {
-        Some(failed) => Some(expires_at.max(failed.ended_at.after(HOUR))),
-        None => Some(expires_at),
-    }
 }
 
 const fn exceeds_pause_limit(fault: &OperationFault) -> bool {
@@ -496,14 +456,14 @@ impl VolumeStatus {
     /// The failed and overdue backups of a volume in use.
     #[must_use]
     pub fn backup_faults(&self, clock: ClockReading) -> Vec<ProtectionFault> {
-        use OperationKind::{Backup, Check, Cleanup};
+        use OperationKind::{Backup, Check};
         if !self.is_used() {
             return Vec::new();
         }
         let volume = &self.volume;
         let name = || volume.name().to_owned();
         let mut faults = Vec::new();
-        for kind in [Backup, Check, Cleanup] {
+        for kind in [Backup, Check] {
             faults.extend(last_failure(volume, kind, clock.now));
         }
         if let Some(last_backup) = volume.activity.outcome(Backup) {

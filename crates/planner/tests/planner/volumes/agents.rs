@@ -236,7 +236,7 @@ impl Rig {
 
     /// Does the present phase of a job, and returns its report; `None` while the job waits.
     pub(super) fn perform(&mut self, node: NodeId, job: &VolumeJob) -> Option<JobReport> {
-        use OperationKind::{Backup, Cleanup, Convert, Move, Restore, RestoreAs, Standby};
+        use OperationKind::{Backup, Convert, Move, Restore, RestoreAs, Standby};
         let operation = job.volumes[0].operation().expect("it has one");
         let kind = operation.kind;
         let phase = operation.phase;
@@ -283,9 +283,6 @@ impl Rig {
                     Some(writes) => _ = self.publish(target, copy, volume.id, writes),
                     None => report = failed("no snapshot"),
                 },
-                Cleanup => self.edit_disk(self.number(node), |disk| {
-                    disk.retain(|_, it| it.mark.is_none_or(|mark| mark.id.as_str() != copy));
-                }),
                 _ => {}
             }
         }

@@ -104,7 +104,7 @@ fn no_node_is_told_to_remove_a_part_of_an_old_group() {
     runs_after(&mut rig, db).expect("it fails over");
 
     for name in ["pg", "wal"] {
-        assert!(rig.activity(name).superseded.iter().all(|it| it.node != rig.nodes[0]), "{name}");
+        assert!(rig.activity(name).spare.iter().all(|it| it.node != rig.nodes[0]), "{name}");
     }
 }
 

@@ -318,7 +318,8 @@ fn operation_of_a_user_replaces_a_scheduled_one_which_runs_afterwards() {
     assert_eq!(
         rig.activity("pg")
             .last_backup
-            .map(|it| it.taken_at >= rig.activity("pg").moved_from[0].moved_at.latest_wall()),
+            .map(|it| it.taken_at
+                >= rig.activity("pg").spare.moved().next().unwrap().2.latest_wall()),
         Some(true)
     );
 }

@@ -5,7 +5,7 @@ use swarm_planner::{JobReport, VolumeState, release_volume, volume_jobs};
 use swarm_state::Removal;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume_operation::OperationKind::{
-    Backup, Cleanup, Import, Move, Restore, Standby,
+    Backup, Import, Move, Restore, Standby,
 };
 use swarm_types::object::volume_operation::OperationPhase::{self, Copying, Finishing, Stopping};
 use swarm_types::object::volume_operation::OperationProgress;
@@ -343,18 +343,17 @@ fn source_of_a_move_is_removed_after_a_week_unless_it_may_be_the_last_trace() {
         event(&mut rig, db);
         rig.finish();
         rig.wait(WEEK - SECOND);
-        assert_eq!(rig.kind("pg"), None, "{name}");
+        assert!(rig.obsolete().is_empty(), "{name}");
 
         rig.wait(SECOND);
         rig.finish();
 
         assert_eq!(rig.disks[&rig.nodes[0]].contains_key("pg"), name != "nothing", "{name}");
-        assert_eq!(rig.activity("pg").outcome(Cleanup).is_some(), name == "nothing", "{name}");
     }
 }
 
 #[test]
-fn cleanup_forgets_only_the_source_that_is_gone() {
+fn each_source_expires_a_week_after_its_own_move() {
     for is_deleted_by_user in [false, true] {
         let (mut rig, _) = Rig::with_database(&["pg"]);
         for target in [1, 2] {
@@ -368,8 +367,8 @@ fn cleanup_forgets_only_the_source_that_is_gone() {
         rig.finish();
 
         let activity = rig.activity("pg");
-        assert_eq!(Vec::from_iter(activity.moved_from.iter().map(|it| it.node)), [rig.nodes[1]]);
-        assert_eq!(activity.outcome(Cleanup).is_none(), is_deleted_by_user);
+        assert_eq!(Vec::from_iter(activity.spare.moved().map(|it| it.0)), [rig.nodes[1]]);
+        assert_eq!([0, 1].map(|it| rig.disks[&rig.nodes[it]].len()), [0, 1]);
     }
 }
 
@@ -383,7 +382,7 @@ fn frequent_moves_leave_the_three_newest_sources() {
         rig.finish();
     }
 
-    let sources = Vec::from_iter(rig.activity("pg").moved_from.iter().map(|it| it.node));
+    let sources = Vec::from_iter(rig.activity("pg").spare.moved().map(|it| it.0));
     assert_eq!(sources, rig.nodes[..3]);
     assert_eq!(rig.disks.values().flatten().count(), 4);
 }

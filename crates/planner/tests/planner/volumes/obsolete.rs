@@ -1,6 +1,7 @@
 //! Nodes remove the copies that the current copy has superseded, and no others.
 
 use swarm_planner::{obsolete_copies, volume_jobs};
+use swarm_types::object::spare_copy::{SpareCopy, SpareRole};
 use swarm_types::object::volume_operation::OperationKind::{Backup, Failover, Move, Restore};
 use swarm_types::problem::ProblemKind;
 use swarm_types::{Change, Cluster};
@@ -39,7 +40,7 @@ fn previous_standby_goes_after_the_next_is_recorded_and_is_never_stale() {
         rig.finish_phase();
 
         assert_eq!((rig.obsolete(), rig.stale_count()), (vec![previous.name], 0));
-        assert_eq!(rig.activity("pg").superseded.len(), 1);
+        assert_eq!(rig.activity("pg").spare.len(), 1);
         rig.finish();
     }
 }
@@ -177,6 +178,27 @@ fn source_of_a_move_expires_after_a_failover_only_if_the_standby_was_newer() {
         rig.begin(Failover, "pg", None);
         rig.finish();
 
-        assert_eq!(rig.activity("pg").moved_from.len(), usize::from(has_round));
+        assert_eq!(rig.activity("pg").spare.moved().count(), usize::from(has_round));
     }
+}
+
+#[test]
+fn expired_source_stays_after_a_failover_to_an_older_standby_copy() {
+    let (mut rig, db) = Rig::with_standby();
+    let third = 3 - rig.number(rig.standby().node);
+    rig.world.scale(db, 0);
+    rig.wait(super::operations::SECOND);
+    rig.begin(Move, "pg", Some(third));
+    rig.finish();
+    let mut activity = rig.activity("pg");
+    activity.spare = [SpareCopy::new(rig.nodes[0], SpareRole::Expired(1))].into_iter().collect();
+    rig.world.change(Change::SetVolumeActivity(rig.id("pg"), Box::new(activity)));
+    assert_eq!(rig.obsolete().len(), 1);
+
+    rig.world.down(rig.nodes[third]);
+    rig.begin(Failover, "pg", None);
+    rig.finish();
+
+    assert!(rig.activity("pg").spare.iter().all(|it| it.node != rig.nodes[0]));
+    assert!(!rig.disks[&rig.nodes[0]].is_empty());
 }

@@ -121,7 +121,7 @@ fn new_copy_has_the_saved_writes_and_the_old_copy_stays() {
             "{kind:?}"
         );
         assert_eq!(rig.writes(rig.nodes[0], "pg").len(), writes.len() + 2);
-        assert_eq!(rig.activity("pg").moved_from, []);
+        assert_eq!(rig.activity("pg").spare.moved().next(), None);
     }
 }
 

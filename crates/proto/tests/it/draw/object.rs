@@ -13,12 +13,13 @@ use swarm_types::object::host_facts::{
 use swarm_types::object::job::*;
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::node::*;
-use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
+use swarm_types::object::old_copy::{LostWrites, OldCopy};
 use swarm_types::object::page_session::PageSession;
 use swarm_types::object::pool::{HistoryShortfall, PoolReport};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::*;
 use swarm_types::object::space::{HolderKind, SpaceHolder};
+use swarm_types::object::spare_copy::{SpareCopies, SpareCopy, SpareRole};
 use swarm_types::object::storage::Storage;
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
@@ -170,9 +171,9 @@ fields! {
     Tally { requests, errors }
     DeploymentFailure { fault, service, task, is_of_rollback, warnings }
     VolumeActivity {
-        operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
+        operation, standby_round, outcomes, last_backup, standby, old_copies,
         orphaned_writer, lineage, min_retention, damaged_snapshot, quorum_returned_at, is_retired,
-        retry_delay, failed_targets, superseded, min_history, snapshot, release_point, backup_group,
+        retry_delay, failed_targets, spare, min_history, snapshot, release_point, backup_group,
         leaves_pool, gave_way_at, round_times
     }
     ReleasePoint { first, last, warning }
@@ -195,12 +196,10 @@ fields! {
     RestoreSource { volume, kind, id, node, taken_at }
     StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
     StackRevision { deployment, number }
-    SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished, joins_history }
     PoolReport { size, used, room, is_full, is_tight, fault, unavailable, histories, holders }
     SpaceHolder { kind, volume, snapshot, bytes }
     HistoryShortfall { volume, name, fault, is_cut, oldest }
     LostWrites { node, since, until }
-    MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy, needs_pool, log, folder }
     VolumeFolder { path, mount }
@@ -234,6 +233,18 @@ cases! {
         |_| SourceKind::Local, |_| SourceKind::Backup, |_| SourceKind::Current,
         |_| SourceKind::Folder,
     ]
+    SpareRole [
+        |from| SpareRole::Moved { copy: from.draw(), at: from.draw() },
+        |from| SpareRole::Expired(from.draw::<u64>().max(1)),
+        |from| SpareRole::FailedOver { generation: from.draw(), snapshot: "1".to_owned() },
+        |from| SpareRole::Restored(from.draw()),
+        |from| SpareRole::Unused(from.draw()), |from| SpareRole::Unfinished(from.draw()),
+    ]
+    SpareCopy [|from| {
+        let copy = SpareCopy::new(from.draw(), from.draw());
+        SpareCopy { awaits_round: !copy.is_moved() && from.draw(), ..copy }
+    }]
+    SpareCopies [|from| from.draw::<Vec<SpareCopy>>().into_iter().collect()]
     StopNotice [|_| StopNotice::Daemon, |_| StopNotice::Host]
     Reason [
         |_| Reason::Removable, |_| Reason::History, |_| Reason::Orphaned, |_| Reason::NeverAssigned,

@@ -9,7 +9,7 @@ use swarm_client::{Client, ClusterVolume, LocalVolume, copy_role, is_stale_copy}
 use swarm_template::structure;
 use swarm_types::fault::{OperationWarning, ProtectionFault};
 use swarm_types::object::pool::PoolReport;
-use swarm_types::object::volume_operation::{MovedCopy, Operation, OperationOutcome};
+use swarm_types::object::volume_operation::{Operation, OperationOutcome};
 use swarm_types::{Meta, NodeId, Timestamp};
 
 use super::report;
@@ -63,11 +63,11 @@ fn with_status(
             || copy_role(&cluster.volumes, *id, name, mark).is_some();
         structure(object!({ "Node": cluster.host(*id), "NodeID": id.as_str(), "Stale": is_stale }))
     };
-    let moved_from = |it: &MovedCopy| {
+    let moved_from = |(node, _, at): (NodeId, _, _)| {
         structure(object!({
-            "Node": cluster.host(it.node),
-            "NodeID": it.node.as_str(),
-            "MovedAt": json::time(volume.meta.wall_time(it.moved_at)),
+            "Node": cluster.host(node),
+            "NodeID": node.as_str(),
+            "MovedAt": json::time(volume.meta.wall_time(at)),
         }))
     };
     let activity = &volume.activity;
@@ -96,7 +96,7 @@ fn with_status(
         "Pool": tracked.pool(&cluster.nodes).map(pool),
         "History": history(tracked),
         "Standby": standby(cluster, tracked, Timestamp::now()),
-        "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
+        "MovedFrom": activity.spare.moved().map(moved_from).collect::<Vec<_>>(),
         "OldCopies": old_copies(cluster, tracked),
         "Faults": Vec::from_iter(tracked.faults.iter().map(ProtectionFault::with_advice)),
     }));

@@ -301,7 +301,7 @@ mod tests {
     use std::time::Duration;
 
     use swarm_types::fault::{CopyFault, JobFault, OperationFault, ProtectionFault};
-    use swarm_types::object::old_copy::SupersededCopy;
+    use swarm_types::object::spare_copy::{SpareCopy, SpareRole};
     use swarm_types::object::volume_operation::OperationKind;
     use testkit::objects::operation;
 
@@ -443,15 +443,8 @@ mod tests {
         let mut cluster = pooled_cluster();
         let node = cluster.nodes[2].id;
         let mark = cluster.nodes[2].volumes[0].mark;
-        cluster.volumes[0].volume.activity.superseded.push(SupersededCopy {
-            node,
-            generation: mark.unwrap().generation,
-            name: "pg.standby-a".to_owned(),
-            snapshot: String::new(),
-            awaits_round: false,
-            joins_history: false,
-            is_unfinished: false,
-        });
+        let role = SpareRole::Unused("pg.standby-a".to_owned());
+        cluster.volumes[0].volume.activity.spare.add(SpareCopy::new(node, role));
 
         let states = ["pg.standby-b", "pg.standby-a", "pg.stale-1"]
             .map(|name| copy(&cluster, node, LocalVolume { mark, ..volume(name) }).state);

@@ -33,11 +33,7 @@ pub(super) fn progress(operation: &Operation) -> String {
         OperationPhase::Copying if operation.kind == OperationKind::Failover => {
             "preparing the standby node".to_owned()
         }
-        OperationPhase::Copying
-            if matches!(operation.kind, OperationKind::Expire | OperationKind::Cleanup) =>
-        {
-            "deleting".to_owned()
-        }
+        OperationPhase::Copying if operation.kind == OperationKind::Expire => "deleting".to_owned(),
         OperationPhase::Copying if operation.kind == OperationKind::Check => "reading".to_owned(),
         OperationPhase::Copying => copied(operation.progress),
         OperationPhase::Preparing => "preparing the nodes".to_owned(),
@@ -109,7 +105,7 @@ pub(super) fn success(
         lines.push(format!("pause: {}", rounded(ended.outcome.pause)));
     }
     // A failover may have run as a move, whose source the leader removes.
-    let has_moved = ended.group().any(|it| !it.volume.activity.moved_from.is_empty());
+    let has_moved = ended.group().any(|it| it.volume.activity.spare.moved().next().is_some());
     let is_restore = wanted.kind == OperationKind::Restore;
     let becomes_history = is_restore && ended.group().any(|it| it.volume.history().is_some());
     if !has_moved
@@ -142,7 +138,7 @@ pub(super) fn conversion(volume: &ClusterVolume, pause: Duration, nodes: &[Node]
     if !volume.services.is_empty() {
         line += &format!("; pause: {}", rounded(pause));
     }
-    let source = volume.volume.activity.moved_from.last().map(|it| it.copy);
+    let source = volume.volume.activity.spare.moved().next_back().map(|(_, copy, _)| copy);
     let mut copies = volume.old_copies(nodes).into_iter();
     let old = copies.find(|(_, it)| it.mark.is_some_and(|mark| Some(mark.id) == source));
     let old = old.filter(|(_, it)| it.name != name).map(|(_, it)| {

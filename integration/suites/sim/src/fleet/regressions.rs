@@ -187,7 +187,6 @@ fn restore_of_two_nodes_returns_the_image_and_can_be_undone() {
     }
 }
 
-/// The simulated agents panicked at the cleanup.
 #[test]
 fn fourth_move_removes_oldest_source() {
     let mut fleet = Fleet::without_faults("seed 0 managers 1 nodes 5 steps 0 volumes");
@@ -202,11 +201,11 @@ fn fourth_move_removes_oldest_source() {
         fleet.run_until(|fleet| fleet.volume("v1").node == Some(fleet.agents[target].node));
     }
     fleet.run_until(|fleet| {
-        fleet.volume("v1").operation().is_some_and(|it| it.kind == OperationKind::Cleanup)
+        fleet.cluster.view().node(&fleet.agents[first].node).unwrap().volumes.is_empty()
     });
     fleet.heal();
 
-    assert_eq!(fleet.volume("v1").activity.moved_from.len(), 3);
+    assert_eq!(fleet.volume("v1").activity.spare.moved().count(), 3);
 }
 
 /// A restore compared the clocks of the leader and the nodes, and took abandoned backups for the newest.

@@ -88,9 +88,9 @@ impl Fleet {
         let agent = &mut self.agents[agent];
         for volume in &agent.jobs.moved {
             let name = volume.name();
-            let sources = &volume.activity.moved_from;
+            let mut sources = volume.activity.spare.moved();
             let id = agent.disk.copies.get(name).map(|copy| copy.mark.id);
-            if sources.iter().any(|it| Some(it.copy) == id) && !agent.uses(name) {
+            if sources.any(|(_, copy, _)| Some(copy) == id) && !agent.uses(name) {
                 agent.disk.set_aside(name);
             }
         }
@@ -109,7 +109,7 @@ impl Fleet {
         job: &VolumeJob,
         stage: Stage,
     ) -> Result<Stage, OperationFault> {
-        use OperationKind::{Backup, Cleanup, Convert, Failover, Move, Restore, Standby};
+        use OperationKind::{Backup, Convert, Failover, Move, Restore, Standby};
         use OperationPhase::{Copying, Finishing};
         let operation = job.volumes[0].operation().unwrap();
         Ok(match (stage, operation.kind, operation.phase) {
@@ -153,12 +153,6 @@ impl Fleet {
                 Stage::Reporting(JobReport::Done(result))
             }
             (Stage::Starting, Failover, _) => done(Copying),
-            // Without the agent's own checks: the ledger notices if the managers name a needed copy.
-            (Stage::Starting, Cleanup, _) => {
-                let copies = &mut self.agents[agent].disk.copies;
-                copies.retain(|_, copy| copy.mark.id.as_str() != operation.copy);
-                done(Copying)
-            }
             // Checks of repositories are due only after a week.
             (Stage::Starting, kind, _) => panic!("a {} is not simulated", kind.as_str()),
             (Stage::Sent(report), ..) => match self.receiver(agent, job) {

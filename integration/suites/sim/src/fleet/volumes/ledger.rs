@@ -7,6 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{CopyId, TaskId, Timestamp, Volume, VolumeId};
 
+use super::old_rules::OldRules;
 use super::points::Freezes;
 use super::repository::Repository;
 use super::restores::Moments;
@@ -23,6 +24,7 @@ pub(crate) struct Ledger {
     pub(super) repository: Repository,
     pub(super) moments: Moments,
     pub(super) freezes: Freezes,
+    old_rules: OldRules,
     /// Tasks on nodes that were down at a forced switch. They may write to the old copy.
     given_up: BTreeSet<TaskId>,
     /// The task that made each write. The number of a write is its index.
@@ -54,6 +56,7 @@ impl Ledger {
 
     /// Follows an entry. Only a restore and a failover may give up writes.
     pub(crate) fn note(&mut self, before: &Snapshot, after: &Snapshot) {
+        self.old_rules.note(before, after);
         let mut has_rewound = false;
         for old in before.volumes() {
             let is_switched = after.volume(&old.id).unwrap().generation != old.generation;

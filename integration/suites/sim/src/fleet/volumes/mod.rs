@@ -3,10 +3,12 @@
 //! [`disk`] has the copies of a node, and [`jobs`] carries out the work that the managers list for
 //! it. Both follow the rules of the agent. [`ledger`] knows all writes, and has the invariants.
 //! [`repository`] has the snapshots, and checks which of them a restored cluster would choose.
+//! [`old_rules`] checks each removal of a copy against the rules of 0.9.0.
 
 mod disk;
 mod jobs;
 mod ledger;
+mod old_rules;
 mod points;
 mod repository;
 mod restores;
