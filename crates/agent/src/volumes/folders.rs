@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
 use swarm_types::database::Server;
-use swarm_types::object::folder::{FolderUse, HostFolder};
+use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::TaskVolume;
-use swarm_types::spec::service::ServiceMode;
 use swarm_types::volume_names::PLACEHOLDER;
 use swarm_types::{Task, TaskId};
 use tonic::Status;
@@ -99,17 +98,14 @@ impl NodeVolumes {
     }
 }
 
-/// The folders to which the task writes, and that could keep it on this node.
+/// The folders to which the task writes.
 fn candidates(task: &Task) -> Vec<HostFolder> {
+    let is_written = |it: &HostFolder| it.is_writable && !it.path.contains(PLACEHOLDER);
+    // Each node has other files at the paths of a global service.
     if task.template.global {
         return Vec::new();
     }
-    // The node does not know the number of replicas. The slot number is a lower bound.
-    let mode = ServiceMode::Replicated { replicas: task.slot };
-    let user = FolderUse::of_template(&task.template, mode);
-    let mut folders = user.map(|it| it.folders).unwrap_or_default();
-    folders.retain(|it| it.is_writable && !it.path.contains(PLACEHOLDER));
-    folders
+    HostFolder::all(task.spec()).filter(is_written).collect()
 }
 
 fn volume_of<'t>(task: &'t Task, folder: &HostFolder) -> Option<&'t TaskVolume> {

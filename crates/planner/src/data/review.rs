@@ -21,7 +21,9 @@ use super::placement::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
 use super::policy::creation::initial_scope;
 use super::policy::declaration::{Declaration, Declarer, kept_labels};
-use super::policy::labels::{check_scope, check_verify, ineffective_labels, missing_repository};
+use super::policy::labels::{
+    check_scope, check_verify, idle_service_labels, ineffective_labels, missing_repository,
+};
 use super::refusal::VolumeRefusal;
 use super::writers::Data;
 use super::writers::instances::node_limit;
@@ -213,6 +215,7 @@ impl Findings {
         }
         findings.ephemeral(view, &mounter, spec);
         findings.unmounted_database(view, &mounter, spec);
+        findings.warnings.extend(idle_service_labels(view, &mounter));
         // The other checks are about volumes, and the spec has none.
         if !mounter.may_have_volumes(view) && mounter.planned_in(view, 1).is_empty() {
             return findings;

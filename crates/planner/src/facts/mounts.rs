@@ -15,13 +15,16 @@ use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::labels::LabelFields;
 use swarm_types::object::folder::HostFolder;
 pub(crate) use swarm_types::object::folder::is_socket;
-use swarm_types::object::volume::{VolumeMount, has_compose_rules, is_volume_name};
+use swarm_types::object::volume::{
+    VolumeMount, has_compose_rules, is_volume_name, labels_for_volumes,
+};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
+use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{Node, Service, ServiceId, Task, Template, Volume};
 
 use crate::facts::known_image::{known_image, may_declare};
@@ -134,16 +137,22 @@ impl<'s> Mounter<'s> {
         unmanaged.filter_map(|it| self.tracked_name(it, slot)).collect()
     }
 
-    /// The volumes of its host folders: those on the node of its tie, and those that one of its tasks has.
+    /// The volumes of its host folders: those on the node of its tie, and those that one of its tasks has. Under
+    /// Docker's rules, a service without a tie or a placed task has those of its stack.
     pub(crate) fn folder_volumes<'v>(&self, view: &'v Snapshot) -> Vec<&'v Volume> {
         let stack = self.annotations.stack();
         let tie = view.folder_ties(stack).iter().find(|it| it.service == self.annotations.name);
         // A tie passes to the host that replaces its node.
         let nodes = [tie.map(|it| it.node), tie.and_then(|it| view.tied_node(it)).map(|it| it.id)];
+        let is_between_tasks = || {
+            let mut wanted = view.tasks_of_service(&self.id).filter(|it| it.wanted());
+            tie.is_none() && !self.has_compose_rules() && wanted.all(|it| it.node.is_none())
+        };
         let is_used = |volume: &&Volume| {
             let is_own = |task: &Arc<Task>| task.service() == Some(self.id) && task.wanted();
             volume.node.is_some() && nodes.contains(&volume.node)
                 || view.tasks_mounting(volume.name()).any(is_own)
+                || volume.stack == stack && is_between_tasks()
         };
         let volumes =
             HostFolder::all(self.task).flat_map(|it| view.folder_volumes(&it.path, stack));
@@ -170,14 +179,16 @@ impl<'s> Mounter<'s> {
                 continue;
             }
             let options = mount.volume.as_ref();
-            tracked.push(TrackedMount {
-                name,
-                target: mount.target.clone(),
-                is_anonymous: mount.source.is_empty(),
-                read_only: mount.read_only,
-                labels: options.map(|options| options.labels.clone()).unwrap_or_default(),
-                fields: options.map(|options| options.fields.clone()).unwrap_or_default(),
-            });
+            let mut labels = options.map(|options| options.labels.clone()).unwrap_or_default();
+            let mut fields = options.map(|options| options.fields.clone()).unwrap_or_default();
+            let is_anonymous = mount.source.is_empty();
+            if is_anonymous && fields.policy == VolumePolicy::default() {
+                labels.extend(labels_for_volumes(self.annotations));
+                fields.policy.clone_from(&self.annotations.fields.policy);
+            }
+            let target = mount.target.clone();
+            let read_only = mount.read_only;
+            tracked.push(TrackedMount { name, target, is_anonymous, read_only, labels, fields });
         }
         tracked
     }
@@ -305,13 +316,14 @@ impl<'s> Mounter<'s> {
 
     /// The anonymous volume of a slot at a path.
     pub(crate) fn anonymous(&self, path: &str, slot: u64) -> TrackedMount {
+        let policy = self.annotations.fields.policy.clone();
         TrackedMount {
             name: anonymous_name(&self.annotations.name, slot, path),
             target: path.to_owned(),
             is_anonymous: true,
             read_only: false,
-            labels: BTreeMap::new(),
-            fields: Box::default(),
+            labels: labels_for_volumes(self.annotations),
+            fields: Box::new(LabelFields { policy, ..LabelFields::default() }),
         }
     }
 

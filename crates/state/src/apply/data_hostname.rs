@@ -96,7 +96,9 @@ impl Tables {
 
     fn known_as(&self, task: &Task) -> String {
         let service = &task.template.service_annotations;
-        let volumes = task.volumes.iter().filter(|it| it.image_guard.is_some());
+        // The ties have the names for host folders.
+        let volumes =
+            task.volumes.iter().filter(|it| it.image_guard.is_some() && it.folder().is_none());
         let volumes = volumes.filter_map(|it| self.volume_by_name(&it.mount.name));
         let volumes: Vec<&Volume> = volumes.map(AsRef::as_ref).collect();
         let mut candidates = vec![self.candidate(service, task.spec(), &volumes, task.slot)];

@@ -1,8 +1,9 @@
 //! Records which images users order, and gives each task the guards for its volumes.
 
+use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_image::{ImageGuard, ImageOrder, ImageRecord};
-use swarm_types::{Refusal, Service, ServiceId, Task, TaskState};
+use swarm_types::{Refusal, Service, ServiceId, Task, TaskState, Volume};
 
 use super::{Txn, Writer};
 use crate::claims::{Claim, NameOf};
@@ -64,27 +65,26 @@ impl Txn {
     }
 
     fn image_guard(&self, task: &Task, volume: &str, target: &str) -> Option<ImageGuard> {
-        // The managers guard a host folder, and only where a database keeps its files.
-        let volume = self.tables.volume_by_name(volume).filter(|it| it.folder.is_none())?;
+        let volume = self.tables.volume_by_name(volume)?;
         let service = self.tables.services.get(&task.service()?)?;
         // A user starts an attached command by hand, and it replaces no image. Its node only needs to
         // know that the volume is shared.
         let container =
             task.spec().container().filter(|it| !it.attached || volume.policy().is_shared)?;
         let is_read_only = container.mounts.iter().any(|it| it.target == target && it.read_only);
-        if is_read_only || volume.scope != VolumeScope::Single {
+        let targets = guarded_targets(task, volume);
+        if is_read_only || targets.is_empty() || volume.scope != VolumeScope::Single {
             return None;
         }
         let mut inherited = volume.images.clone();
         inherited.iter_mut().for_each(ImageRecord::forget_checkpoints);
         let is_removed =
             |name: &String| self.tables.claims.get(&Claim::name(NameOf::Service, name)).is_none();
-        let mounts = task.volumes.iter().map(|it| &it.mount).filter(|it| it.name == volume.name());
         // The task may have its container already, so a renewed guard keeps the name.
         let earlier = task.volumes.iter().find_map(|it| it.image_guard.as_ref());
         Some(ImageGuard {
             known_as: earlier.map(|it| it.known_as.clone()).unwrap_or_default(),
-            targets: mounts.map(|it| it.target.clone()).collect(),
+            targets,
             service: service.spec.annotations.name.clone(),
             image: container.image.clone(),
             order: service.order_of(&container.image),
@@ -93,4 +93,26 @@ impl Txn {
             inherited,
         })
     }
+}
+
+/// The paths at which the task mounts the volume. A host folder counts only where the image keeps its data, so that a
+/// folder of uploads or logs prevents no rollback.
+fn guarded_targets(task: &Task, volume: &Volume) -> Vec<String> {
+    if volume.folder.is_none() {
+        let mounts = task.volumes.iter().map(|it| &it.mount).filter(|it| it.name == volume.name());
+        return mounts.map(|it| it.target.clone()).collect();
+    }
+    let service = &task.template.service_annotations;
+    // The managers may not have read the image.
+    let is_data_path = |target: &str| match task.image_metadata() {
+        Some(image) => image.is_data_path(target),
+        None => volume.images.iter().any(|it| it.writer == service.name),
+    };
+    let is_guarded = |it: &HostFolder| {
+        it.is_writable
+            && volume.holds(&it.path, service.stack())
+            && is_data_path(&it.target)
+            && !service.fields.shares_folder(&it.target)
+    };
+    HostFolder::all(task.spec()).filter(is_guarded).map(|it| it.target).collect()
 }

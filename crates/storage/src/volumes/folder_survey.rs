@@ -49,13 +49,17 @@ impl Volumes {
 }
 
 fn survey(dir: &Path, path: String) -> io::Result<Option<FoundFolder>> {
-    let real = resolve(Path::new(&path))?;
     let mounts = Mounts::read()?;
+    let is_local = |path: &Path| mounts.of(path).is_none_or(|it| !is_on_several_hosts(&it.kind));
+    // Following links on a share hangs while its server is away.
+    if !is_local(Path::new(&path)) {
+        return Ok(None);
+    }
+    let real = resolve(Path::new(&path))?;
     let dir = resolve(dir)?;
-    let is_local = mounts.of(&real).is_none_or(|it| !is_on_several_hosts(&it.kind));
     // The directory of volumes is in Swarm's state.
     let touches_state = dir.starts_with(&real) || real.starts_with(&dir);
-    if !is_local || touches_state || is_home(&real) || !real.is_dir() {
+    if !is_local(&real) || touches_state || is_home(&real) || !real.is_dir() {
         return Ok(None);
     }
     let is_project = [".env", ".git"].iter().any(|it| real.join(it).exists())

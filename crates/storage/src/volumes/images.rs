@@ -15,6 +15,7 @@ use swarm_types::object::volume_image::{
 };
 
 use super::checkpoint::{self, TopFolder};
+use super::folder::Record;
 use super::{database_log, links};
 use crate::volumes::{Error, Volumes};
 
@@ -186,7 +187,9 @@ impl Images {
         let Stored { records, top, starting, booted_at } = stored;
         let records = records.into_iter().map(StoredRecord::into_record).collect();
         let volume = dir.join(name);
-        let files = Files { data: links::files(dir, &volume), volume, top };
+        let folder = Record::read(dir, name)?;
+        let data = folder.map_or_else(|| links::files(dir, &volume), |it| it.real);
+        let files = Files { data, volume, top };
         Ok(Self { records, files, starting, booted_at })
     }
 

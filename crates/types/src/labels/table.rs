@@ -536,7 +536,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::HISTORY_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "1m or more, such as 24h",
         field: "policy.history",
         effect: "The volume can go back to a time within this period. This is not a backup. The volume is in its node's pool; existing data is converted with one short stop. Only an admin can shorten the period.",
@@ -544,7 +544,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::STANDBY_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "1s or more, such as 5m",
         field: "policy.standby",
         effect: "Another node gets a standby copy at this interval. The volume is in its node's pool; existing data is converted with one short stop.",
@@ -552,7 +552,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::AUTO_FAILOVER_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "1s or more, such as 5m",
         field: "policy.auto_failover",
         effect: "The leader fails the volume over if its node is lost, and at most this period of writes with it.",
@@ -563,7 +563,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::MAX_PAUSE_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a duration, such as 10s",
         field: "policy.max_pause",
         effect: "A copy freezes the tasks for at most this time.",
@@ -571,7 +571,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::LOG_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a folder relative to the top of the volume, such as pg_wal",
         field: "policy.log",
         effect: "This folder stays outside the pool, where commits are faster. A change takes one short stop.",
@@ -587,7 +587,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::SHARED_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "true or false",
         field: "policy.is_shared",
         effect: "The volume holds plain files, so any number of tasks and any image may write to it.",
@@ -595,7 +595,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::RATE_LIMIT_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "bytes per second, at least 1k, such as 50m",
         field: "policy.rate_limit",
         effect: "Copies of the volume are limited to this rate. Without it, only a full standby copy is limited, to 50 MiB/s.",
@@ -606,7 +606,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_SCHEDULE_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a cron line, such as 0 3 * * *",
         field: "policy.schedule",
         effect: "Backups start at these times.",
@@ -614,7 +614,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_TIME_ZONE_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a time zone, such as Europe/Berlin",
         field: "policy.schedule.zone",
         effect: "The schedule of backups follows this zone; the default is UTC.",
@@ -624,7 +624,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_VERIFY_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a cron line, such as 0 5 * * 0",
         field: "policy.verify",
         effect: "At these times, the stack's newest backups are restored into a fork and started.",
@@ -635,7 +635,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_KEEP_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "all, or rules such as within=48h,daily=7,weekly=4 (also last, hourly, \
                   monthly and yearly)",
         field: "policy.retention",
@@ -644,7 +644,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_BEFORE_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a command",
         field: "policy.before",
         effect: "This shell command runs in a task before each backup.",
@@ -652,7 +652,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_SERVICE_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "the name of a service",
         field: "policy.service",
         effect: "The command before a backup runs in a task of this service.",
@@ -663,7 +663,7 @@ pub const LABELS: &[Label] = &[
     },
     Label {
         key: policy::BACKUP_PATH_LABEL,
-        kinds: &[Volume],
+        kinds: &[Volume, Service],
         value: "a folder relative to the top of the volume, such as dumps",
         field: "policy.path",
         effect: "Backups save only this folder.",

@@ -92,7 +92,7 @@ fn unknown_misplaced_and_invalid_labels_are_named() {
         (Service, "swarm.readiness.command=true;swarm.readiness.interval=1ms", true, "100ms"),
         (Network, "swarm.backup.x=1", true, "unknown label"),
         (Container, "swarm.schedule=@daily", false, "deploy.labels"),
-        (Service, "swarm.backup.keep=all", false, "service's volume"),
+        (Service, "swarm.volume.scope=single", false, "service's volume"),
         (Container, "swarm.https=a.example", true, "deploy.labels"),
         (LocalVolume, "swarm.backup.keep=all", true, "--label-add"),
         (Service, "swarm.job.timeout=0s", true, "above zero"),

@@ -287,6 +287,17 @@ pub fn is_volume_option(key: &str) -> bool {
     key.starts_with("swarm.volume.") || key.starts_with("swarm.backup.")
 }
 
+/// The labels that a service sets for its host folders and automatic volumes, which no file can label.
+#[must_use]
+pub fn labels_for_volumes(service: &Annotations) -> BTreeMap<String, String> {
+    if service.fields.policy == VolumePolicy::default() {
+        return BTreeMap::new();
+    }
+    let mut labels = service.labels.clone();
+    labels.retain(|key, _| is_volume_option(key) && key != SCOPE_LABEL);
+    labels
+}
+
 /// The key of a label about backups, standby copies or moves. Those need one current copy.
 #[must_use]
 pub fn copy_option(labels: &BTreeMap<String, String>) -> Option<&str> {

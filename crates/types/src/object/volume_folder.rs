@@ -55,6 +55,17 @@ impl ReportedFolder {
 }
 
 impl Volume {
+    /// Whether both are in one group if a task mounts them together. Host folders form groups of their own: they
+    /// cannot be in the pool, and a large one must not cost a volume its backup.
+    #[must_use]
+    pub fn is_saved_with(&self, other: &Self) -> bool {
+        match (&self.folder, &other.folder) {
+            // A library that belongs to no stack is saved and restored alone.
+            (Some(_), Some(_)) => other.stack == self.stack && !self.stack.is_empty(),
+            (own, other) => own.is_none() && other.is_none(),
+        }
+    }
+
     /// Whether a service of `stack` that mounts `path` on this volume's node uses this volume. A folder of
     /// another stack below it has a volume of its own.
     #[must_use]

@@ -218,7 +218,7 @@ impl<'a> Candidate<'a, '_> {
                 // One task mounts both volumes if they belong to the same slot of a common service.
                 let shares_task = record.volume.slot == member.volume.slot
                     && record.services.iter().any(|it| member.services.contains(it));
-                if shares_task && names.insert(other.name) {
+                if shares_task && member.volume.is_saved_with(record.volume) && names.insert(other.name) {
                     unvisited.push(record);
                 }
             }

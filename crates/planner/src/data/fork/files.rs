@@ -199,7 +199,7 @@ impl<'a> Rewrite<'a> {
         }
         let name_in_source = self.names.in_source(name);
         spec.endpoint.ports.clear();
-        labels.retain(|key, _| !claims_name(key));
+        labels.retain(|key, _| !claims_name(key) && !is_copy_option(key));
         labels.extend(route);
         self.fork.mark(labels);
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };

@@ -1,6 +1,6 @@
 //! The data that a service keeps outside its named volumes: at a `VOLUME` of its image, or in an anonymous mount.
 //!
-//! Under Compose's rules, each such path gets an automatic volume. No file can label it, so it has its
+//! Under Compose's rules, each such path gets an automatic volume. Besides the labels of its service, it has that
 //! service's protection: history, standby copies and backups cover its group anyway, and [`accepted_loss`]
 //! adds the automatic failover. Under Docker's rules only
 //! [some paths](Mounter::unmounted_data) get one. The rest is [`Ephemeral`], and can only be named.

@@ -47,23 +47,24 @@ impl<'a> Downgrade<'a> {
         let name = wanted.annotations.name.as_str();
         let present = view.service_by_name(name).map(AsRef::as_ref);
         let all = database_files(view, present, wanted);
-        let is_restored = |data: &Data| match data {
-            Data::Volume(name) => restored.contains(name),
-            _ => volume_of(view, wanted, data).is_some_and(|it| restored.contains(it.name())),
+        let name_of = |data: &Data| match data {
+            Data::Volume(name) => Some(name.clone()),
+            _ => volume_of(view, wanted, data).map(|it| it.name().to_owned()),
         };
-        if all.iter().any(is_restored) {
+        if all.iter().filter_map(name_of).any(|it| restored.contains(&it)) {
             return None;
         }
         let found = |data, newer, writer| Some(Self { view, wanted, data, newer, writer });
         // The image is deployed already, so the request matters only if a node has refused to start it.
         if let Some(service) = present.filter(|it| is_same_image(it.spec.image(), wanted.image())) {
             let (_, volume, record) = refused_task(view, service)?;
-            let data = all.into_iter().find(|it| *it == Data::Volume(volume.name().to_owned()))?;
+            let data =
+                all.into_iter().find(|it| name_of(it).is_some_and(|it| it == volume.name()))?;
             return found(data, &record.image, &record.writer);
         }
         for data in all {
             let volume = volume_of(view, wanted, &data);
-            if volume.is_some_and(|it| it.copy == CurrentCopy::Empty) {
+            if volume.is_some_and(|it| starts_empty(view, it)) {
                 continue;
             }
             let record = volume.and_then(|it| last_record(view, it, name));
@@ -173,6 +174,13 @@ fn volume_of<'v>(view: &'v Snapshot, spec: &ServiceSpec, data: &Data) -> Option<
     let folder = HostFolder::of(mounts.find(|it| Data::untracked(it).as_ref() == Some(data))?)?;
     let volumes = Mounter::of_spec(ServiceId::MIN, spec).folder_volumes(view);
     volumes.into_iter().find(|it| it.holds(&folder.path, spec.annotations.stack()))
+}
+
+/// Whether a user has reset the volume, or has emptied its host folder.
+fn starts_empty(view: &Snapshot, volume: &Volume) -> bool {
+    let reported = volume.node.and_then(|id| view.node(&id)?.volume(volume.name()));
+    let folder = reported.and_then(|it| it.folder.as_ref());
+    volume.copy == CurrentCopy::Empty || folder.is_some_and(|it| it.emptied_under.is_some())
 }
 
 /// When a restore or an import last replaced the volume's files.

@@ -16,6 +16,7 @@ use super::running::VolumeDecision;
 use super::start::{OperationRequest, check, check_free_name, end_other_operations};
 use crate::data::copies::pool::{Storage, is_pooled, storage};
 use crate::data::copies::standby::reported_copy;
+use crate::data::placement::folder_volumes::pins_nothing;
 use crate::data::placement::group::VolumeGroup;
 use crate::data::placement::locate::is_readable;
 use crate::data::placement::target::check_host;
@@ -346,9 +347,8 @@ fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), 
         }
         let group = VolumeGroup::whole(&after, volume);
         // Volumes that a task mounts together must end up on the same node.
-        if let Some(other) =
-            group.volumes.iter().find(|member| node_afterwards(member) != Some(node))
-        {
+        let mut bound = group.volumes.iter().filter(|it| !pins_nothing(&after, it));
+        if let Some(other) = bound.find(|member| node_afterwards(member) != Some(node)) {
             let fault = OperationFault::RestoreSplitsGroup {
                 volume: volume.name().to_owned(),
                 node: node_name(&after, node),

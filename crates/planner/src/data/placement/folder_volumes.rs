@@ -1,18 +1,21 @@
 //! Gives volumes to the host folders that a node has found, and keeps tasks off a folder that lacks its data.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::advice::{Advice, Loss, Remedy};
 use swarm_types::fault::{OperationFault, TaskFault, VolumeFault};
 use swarm_types::labels::Kind;
-use swarm_types::object::folder::{FolderUse, HostFolder};
-use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::folder::HostFolder;
+use swarm_types::object::volume::{CurrentCopy, has_compose_rules};
 use swarm_types::object::volume_folder::{FOLDER_LEVEL, FoundFolder, VolumeFolder};
+use swarm_types::object::volume_image::ImageRecord;
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::volume_names::folder_volume_name;
-use swarm_types::{Change, IdSource, Node, NodeId, Task, Template, Volume, VolumeId};
+use swarm_types::{Change, IdSource, Node, NodeId, Service, Task, Template, Volume, VolumeId};
 
 use super::folders::{Home, check_move};
 use super::group::VolumeGroup;
@@ -24,7 +27,7 @@ use crate::facts::node_names::{hostname, node_name};
 use crate::plan::bindings::use_of;
 
 /// The changes that give volumes to the folders that the node of a task has `found`. Folders that the task
-/// doesn't write, and those of a service that may run elsewhere, get none.
+/// doesn't write get none, nor do those of a service that also runs elsewhere.
 #[must_use]
 pub fn record_folders(
     view: &Snapshot,
@@ -33,60 +36,87 @@ pub fn record_folders(
     ids: &mut IdSource,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
+    let node = task.node.and_then(|id| view.node(&id));
+    let Some((service, node)) = task.service().and_then(|id| view.service(&id)).zip(node) else {
+        return changes;
+    };
     // The job of `swarm run --like` only visits the folders of its service.
     if task.spec().container().is_none_or(|it| it.attached) {
         return changes;
     }
     let user = use_of(view, &task.template);
-    let Some((user, node)) = user.zip(task.node.and_then(|id| view.node(&id))) else {
-        return changes;
-    };
-    let home = Home::of(view, &user);
-    if home.as_ref().is_some_and(|it| !it.is(node.id)) {
+    if user.as_ref().and_then(|it| Home::of(view, it)).is_some_and(|it| !it.is(node.id)) {
         return changes;
     }
-    let is_tied = view.folder_ties(user.stack).iter().any(|it| it.service == user.service);
-    let is_data_path =
-        |it: &HostFolder| task.image_metadata().is_some_and(|image| image.is_data_path(&it.target));
-    let mut paths = Vec::<&str>::new();
+    let annotations = &task.template.service_annotations;
+    let stack = annotations.stack();
+    let is_tied = view.folder_ties(stack).iter().any(|it| it.service == annotations.name);
+    let is_only_here = !has_compose_rules(annotations) && runs_only_on(view, service, node.id);
+    let mut paths = Vec::<String>::new();
+    let mut needs_tie = false;
     // An outer folder comes before those that it holds.
-    let mut folders = Vec::from_iter(user.folders.iter().filter(|it| it.is_writable));
-    folders.sort_by_key(|it| &it.path);
+    let mut folders = Vec::from_iter(HostFolder::all(task.spec()).filter(|it| it.is_writable));
+    folders.sort_by(|left, right| left.path.cmp(&right.path));
     for folder in folders {
         let Some(found) = found.iter().find(|it| it.folder.path == folder.path) else { continue };
-        let may_have_volume = if user.follows_data { is_data_path(folder) } else { is_tied };
-        if !may_have_volume || paths.iter().any(|it| Path::new(&folder.path).starts_with(it)) {
+        let is_data_path = task.image_metadata().is_some_and(|it| it.is_data_path(&folder.target));
+        let pins = user.as_ref().is_some_and(|user| {
+            user.folders.contains(&folder) && if user.follows_data { is_data_path } else { is_tied }
+        });
+        // Under Docker's rules, the other folders of a project are saved too, but keep no task from leaving.
+        if !(pins || is_only_here && found.is_in_project) {
             continue;
         }
-        let volumes = view.folder_volumes(&folder.path, user.stack);
-        if volumes.iter().all(|it| it.node != Some(node.id)) {
-            if has_inner_volume(view, node.id, folder, user.stack)
+        let volumes = view.folder_volumes(&folder.path, stack);
+        let has_volume = volumes.iter().any(|it| it.node == Some(node.id))
+            || paths.iter().any(|it| Path::new(&folder.path).starts_with(it));
+        if !has_volume {
+            if has_inner_volume(view, node.id, &folder, stack)
                 || holds_repository(view, &folder.path)
             {
                 continue;
             }
-            let left = volumes.iter().find(|it| is_left(view, it, folder, user.stack, node.id));
+            let left = volumes.iter().find(|it| is_left(view, it, &folder, stack, node.id));
             changes.push(if let Some(left) = left {
                 Change::AdoptVolume { volume: left.id, node: node.id, name: left.name().to_owned() }
             } else {
                 // Any other folder may be a library of terabytes, so it waits for an admin's schedule.
-                let is_own = found.is_in_project || is_data_path(folder);
-                Change::CreateVolume(Box::new(new_volume(
-                    view,
-                    ids.draw(),
-                    &user,
-                    found,
-                    node.id,
-                    is_own,
-                )))
+                let is_own = found.is_in_project || is_data_path;
+                let mut volume = new_volume(view, ids.draw(), stack, found, node.id, is_own);
+                if is_data_path && !annotations.fields.shares_folder(&folder.target) {
+                    volume.images.push(first_image(service, task));
+                }
+                Change::CreateVolume(Box::new(volume))
             });
         }
-        paths.push(&folder.path);
+        needs_tie |= pins && !is_tied;
+        paths.push(folder.path);
     }
-    if !is_tied && !paths.is_empty() {
+    if needs_tie && let Some(user) = user {
         changes.push(Change::SetFolderTie(Box::new(user.tie(node.id, hostname(node)))));
     }
     changes
+}
+
+/// Whether the service is a replicated one whose tasks are all on that node.
+fn runs_only_on(view: &Snapshot, service: &Service, node: NodeId) -> bool {
+    let mut wanted = view.tasks_of_service(&service.id).filter(|it| it.wanted() && it.may_run());
+    matches!(service.spec.mode, ServiceMode::Replicated { .. })
+        && wanted.all(|task| task.node.is_none_or(|it| it == node))
+}
+
+/// The record of a task that has started without a guard, because its folder had no volume yet.
+fn first_image(service: &Service, task: &Task) -> ImageRecord {
+    let name = &service.spec.annotations.name;
+    let image = task.spec().container().map(|it| it.image.clone()).unwrap_or_default();
+    let order = service.order_of(&image);
+    ImageRecord { service: name.clone(), writer: name.clone(), image, order, ..Default::default() }
+}
+
+/// Whether the volume is a host folder that ties no service to its node.
+pub(crate) fn pins_nothing(view: &Snapshot, volume: &Volume) -> bool {
+    let is_tied = |service: &&Service| Home::of_spec(view, &service.spec).is_some();
+    volume.folder.is_some() && !users_of(view, volume.name(), volume.slot).iter().any(is_tied)
 }
 
 /// Checks that the volume may get a new copy on that node, if it is a host folder.
@@ -134,6 +164,15 @@ pub(crate) fn check_request(
         );
         return Err(unfit(view, volume, node, reason));
     }
+    // Only tasks that have the volume are stopped for the switch. This one would go on with the old folder.
+    let is_on_path = |task: &&Arc<Task>| {
+        task.may_run()
+            && HostFolder::all(task.spec()).any(|it| Path::new(&it.path).starts_with(&folder.path))
+    };
+    if let Some(task) = view.tasks_on_node(&node).find(is_on_path) {
+        let reason = format!("task {} uses {} there: stop it first", task.name(), folder.path);
+        return Err(unfit(view, volume, node, reason));
+    }
     // A service that cannot follow would go on with the old folder.
     if is_readable(view, volume) { check_move(view, group, node) } else { Ok(()) }
 }
@@ -175,19 +214,19 @@ fn is_left(
 fn new_volume(
     view: &Snapshot,
     id: VolumeId,
-    user: &FolderUse<'_>,
+    stack: &str,
     found: &FoundFolder,
     node: NodeId,
     is_own: bool,
 ) -> Volume {
-    let first = folder_volume_name(user.stack, &found.folder.path);
+    let first = folder_volume_name(stack, &found.folder.path);
     let mut name = first.clone();
     let mut number = 1;
     while view.volume_by_name(&name).is_some() {
         number += 1;
         name = format!("{first}.{number}");
     }
-    let stack = if is_own { user.stack } else { "" };
+    let stack = if is_own { stack } else { "" };
     let labels = (!stack.is_empty()).then(|| (NAMESPACE_LABEL.to_owned(), stack.to_owned()));
     let annotations = Annotations::of(Kind::Volume, name.clone(), labels.into_iter().collect());
     Volume {
@@ -219,7 +258,7 @@ pub(super) fn obstacle(
                 operation,
             });
         }
-        let fault = if is_home {
+        let fault = if is_home || home.is_none() && awaits_cluster_restore(view, volume) {
             locate(view, volume, |_| true).err()
         } else if own_tie.map(|it| it.node) == volume.node {
             // The tie has passed to a host with the same name.
@@ -232,6 +271,14 @@ pub(super) fn obstacle(
         }
     }
     None
+}
+
+/// Whether `swarm restore` is about to bring the folder back. Even a task that is free to leave must not start
+/// without it.
+fn awaits_cluster_restore(view: &Snapshot, volume: &Volume) -> bool {
+    let node = volume.node.and_then(|id| view.node(&id));
+    let is_saved = volume.activity.last_backup.is_some() || volume.policy().schedule.is_some();
+    is_saved && view.cluster().zip(node).is_some_and(|(cluster, node)| cluster.is_former_node(node))
 }
 
 /// The fault of a volume whose host the `successor` has replaced, while a backup could bring its data there. A

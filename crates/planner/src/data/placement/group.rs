@@ -26,14 +26,9 @@ pub(crate) struct VolumeGroup<'v> {
 }
 
 impl<'v> VolumeGroup<'v> {
-    /// The volumes that are saved together. Host folders form groups of their own: they cannot be in the pool, and a
-    /// large one must not cost a volume its backup.
+    /// The volumes that are [saved together](Volume::is_saved_with).
     pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
-        Self::among(view, volume, &|other| match (&volume.folder, &other.folder) {
-            // A library that belongs to no stack is saved and restored alone.
-            (Some(_), Some(_)) => other.stack == volume.stack && !volume.stack.is_empty(),
-            (own, other) => own.is_none() && other.is_none(),
-        })
+        Self::among(view, volume, &|other| volume.is_saved_with(other))
     }
 
     /// The volumes and host folders that move together.

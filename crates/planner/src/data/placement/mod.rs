@@ -70,8 +70,8 @@ impl TaskVolumes {
         self.mounts.iter().filter(move |it| !is_blocked && view.volume_by_name(&it.name).is_none())
     }
 
-    /// The node whose `per-node` volumes have the data of a slot: the node on which the slot last
-    /// ran. `None` if that is unknown, or if the task has neither such a volume nor a host folder.
+    /// The node that has the data of a slot: that of the volume of a host folder, or else the node on which the slot
+    /// last ran. `None` if that is unknown, or if the task has neither such a volume nor a host folder.
     pub(crate) fn last_node(
         &self,
         view: &Snapshot,
@@ -82,7 +82,12 @@ impl TaskVolumes {
         if self.mounts.is_empty() && !has_folders(template) {
             return None;
         }
-        view.tasks_in_slot(&service, slot).filter(|it| it.has_run()).last()?.node
+        let ran_on = view.tasks_in_slot(&service, slot).filter(|it| it.has_run()).last()?.node;
+        let stack = template.service_annotations.stack();
+        let written = HostFolder::all(&template.spec).filter(|it| it.is_writable);
+        let volumes = written.flat_map(|it| view.folder_volumes(&it.path, stack));
+        let nodes = Vec::from_iter(volumes.filter(|it| it.stack == stack).map(|it| it.node));
+        if nodes.contains(&ran_on) { ran_on } else { nodes.first().copied().unwrap_or(ran_on) }
     }
 }
 

@@ -17,6 +17,7 @@ use swarm_types::{Change, ServiceId, Volume};
 
 use super::labels::check_scope;
 use crate::data::copies::removal::slots_in;
+use crate::data::images::automatic::is_automatic;
 use crate::data::refusal::VolumeRefusal;
 use crate::data::review::scope_change;
 use crate::facts::mounts::{Mounter, TrackedMount};
@@ -226,7 +227,14 @@ fn claims_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &Serv
 /// The spec's mounts of the volume, in any of its [`slots`].
 pub(crate) fn mounts_of(volume: &Volume, id: ServiceId, spec: &ServiceSpec) -> Vec<TrackedMount> {
     let mounter = Mounter::of_spec(id, spec);
-    slots(volume).flat_map(|slot| mounter.mounts_of(volume.name(), slot)).collect()
+    let mut mounts =
+        Vec::from_iter(slots(volume).flat_map(|slot| mounter.mounts_of(volume.name(), slot)));
+    // No spec names the volume at an image's `VOLUME`.
+    if mounts.is_empty() && is_automatic(volume) {
+        let automatic = mounter.anonymous(&volume.anonymous_path, volume.slot);
+        mounts.extend((automatic.name == volume.name()).then_some(automatic));
+    }
+    mounts
 }
 
 /// The slots in which a spec may mount the volume. An imported or restored one gets its slot only with its

@@ -1,13 +1,16 @@
-//! Gives the volume of a host folder its stack and that stack's backup schedule. No file can label a folder.
+//! Gives the volume of a host folder its stack, and the labels of its services or else that stack's backup schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::object::folder::HostFolder;
+use swarm_types::object::volume::labels_for_volumes;
 use swarm_types::volume_policy::{
-    BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, BACKUP_TIME_ZONE_LABEL,
+    BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, BACKUP_TIME_ZONE_LABEL, MAX_PAUSE_LABEL,
+    RATE_LIMIT_LABEL,
 };
-use swarm_types::{Volume, VolumeId};
+use swarm_types::{Service, Volume, VolumeId};
 
 use super::declaration::Declaration;
 use crate::data::VolumeDecision;
@@ -18,16 +21,25 @@ const INHERITED: [&str; 3] = [BACKUP_SCHEDULE_LABEL, BACKUP_TIME_ZONE_LABEL, BAC
 
 /// The decision that brings a folder's volume up to date; `None` if it is, and for any other volume.
 pub(crate) fn follow_stack(view: &Snapshot, volume: &Volume) -> Option<VolumeDecision> {
+    volume.folder.as_ref()?;
+    let writers = writers(view, volume);
     // A folder that no stack has ever had waits for an admin's schedule.
-    if volume.folder.is_none() || volume.stack.is_empty() && volume.former_stacks.is_empty() {
+    let is_unowned = volume.stack.is_empty() && volume.former_stacks.is_empty();
+    // The labels outlive `swarm down`.
+    if writers.is_empty() || is_unowned && writers.iter().any(|it| !it.deployer.is_empty()) {
         return None;
     }
-    let stack = owner(view, volume);
-    let labels = if stack.is_empty() || has_own_schedule(volume) {
-        volume.declared.clone()
-    } else {
-        schedule_of(view, stack)
-    };
+    let stack = if is_unowned { "" } else { owner(volume, &writers) };
+    let mut labels = labels_of(&writers);
+    if !labels.contains_key(BACKUP_SCHEDULE_LABEL) {
+        let mut inherited = if stack.is_empty() || has_own_schedule(volume) {
+            volume.declared.clone()
+        } else {
+            schedule_of(view, stack)
+        };
+        inherited.retain(|key, _| !is_unowned && INHERITED.contains(&key.as_str()));
+        labels = inherited.into_iter().chain(labels).collect();
+    }
     if stack == volume.stack && labels == volume.declared {
         return None;
     }
@@ -37,20 +49,33 @@ pub(crate) fn follow_stack(view: &Snapshot, volume: &Volume) -> Option<VolumeDec
     Some(decision)
 }
 
+/// The services that write to the folder.
+fn writers<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Service> {
+    let mut users = users_of(view, volume.name(), volume.slot);
+    users.retain(|user| {
+        let stack = user.spec.annotations.stack();
+        HostFolder::all(&user.spec.task).any(|it| it.is_writable && volume.holds(&it.path, stack))
+    });
+    users
+}
+
+fn labels_of(writers: &[&Service]) -> BTreeMap<String, String> {
+    let all = writers.iter().flat_map(|it| labels_for_volumes(&it.spec.annotations));
+    all.filter(|(key, _)| takes_label(key)).collect()
+}
+
+/// Whether a service's volume label applies to its folders. History and standby copies need the pool.
+pub(super) fn takes_label(key: &str) -> bool {
+    key.starts_with("swarm.backup.") || matches!(key, MAX_PAUSE_LABEL | RATE_LIMIT_LABEL)
+}
+
 /// The stack that writes to the folder. One that several stacks write belongs to none, so that no stack's restore
 /// takes the others back.
-fn owner<'v>(view: &'v Snapshot, volume: &'v Volume) -> &'v str {
-    let mut writers = BTreeSet::new();
-    for user in users_of(view, volume.name(), volume.slot) {
-        let stack = user.spec.annotations.stack();
-        let writes = HostFolder::all(&user.spec.task)
-            .any(|it| it.is_writable && volume.holds(&it.path, stack));
-        // A service without a stack, such as a job that makes a dump, takes nothing away.
-        if writes && !stack.is_empty() {
-            writers.insert(stack);
-        }
-    }
-    match Vec::from_iter(writers)[..] {
+fn owner<'v>(volume: &'v Volume, writers: &[&'v Service]) -> &'v str {
+    // A service without a stack, such as a job that makes a dump, takes nothing away.
+    let stacks = writers.iter().map(|it| it.spec.annotations.stack());
+    let stacks = BTreeSet::from_iter(stacks.filter(|it| !it.is_empty()));
+    match Vec::from_iter(stacks)[..] {
         [] => &volume.stack,
         [only] => only,
         _ => "",
@@ -63,24 +88,23 @@ fn has_own_schedule(volume: &Volume) -> bool {
         != volume.declared.get(BACKUP_SCHEDULE_LABEL)
 }
 
-/// The [`INHERITED`] labels of the stack's first volume with a schedule that a user has set.
+/// The labels of the stack's first volume with a schedule that a user has set.
 fn schedule_of(view: &Snapshot, stack: &str) -> BTreeMap<String, String> {
     let first = view.volumes_with_prefix("").find(|it| {
         it.stack == stack
             && it.policy().schedule.is_some()
             && (it.folder.is_none() || has_own_schedule(it))
     });
-    let mut labels = first.map(|it| it.annotations.labels.clone()).unwrap_or_default();
-    labels.retain(|key, _| INHERITED.contains(&key.as_str()));
-    labels
+    first.map(|it| it.annotations.labels.clone()).unwrap_or_default()
 }
 
 /// The folders that may follow the `changed` volumes.
 pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<VolumeId> {
     let stacks =
         BTreeSet::from_iter(changed.iter().filter_map(|id| view.volume(id)).map(|it| &it.stack));
-    let nodes =
-        BTreeSet::from_iter(stacks.iter().flat_map(|it| view.folder_ties(it)).map(|tie| tie.node));
-    let volumes = nodes.into_iter().flat_map(|node| view.volumes_concerning(node));
-    volumes.filter(|it| it.folder.is_some() && stacks.contains(&it.stack)).map(|it| it.id).collect()
+    if stacks.is_empty() {
+        return Vec::new();
+    }
+    let follows = |it: &&Arc<Volume>| it.folder.is_some() && stacks.contains(&it.stack);
+    view.volumes().filter(follows).map(|it| it.id).collect()
 }

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use swarm_state::Snapshot;
 use swarm_types::fault::ProtectionFault;
 use swarm_types::labels::{Kind, check};
-use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option};
+use swarm_types::notice::Notice;
+use swarm_types::object::folder::HostFolder;
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option, labels_for_volumes};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, Volume};
 
+use super::folders;
 use crate::data::copies::pool::{announcement, log_change};
 use crate::data::images::automatic::is_automatic;
 use crate::data::operations::failover::conditions;
@@ -139,6 +142,22 @@ pub(crate) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<
         }
     }
     refusals
+}
+
+/// A warning if the service has volume labels that none of its host folders and automatic volumes takes.
+pub(crate) fn idle_service_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Option<Notice> {
+    let has_folder = HostFolder::all(mounter.task).any(|it| it.is_writable);
+    let mut keys = labels_for_volumes(mounter.annotations).into_keys();
+    let key = keys.find(|key| !has_folder || !folders::takes_label(key))?;
+    if mounter.planned_in(view, 1).iter().any(|it| it.is_anonymous) {
+        return None;
+    }
+    Some(Notice::about(&mounter.annotations.name, |name| {
+        format!(
+            "label {key} of service {name} has no effect: put it on a named volume, because the service \
+             has no automatic volume or host folder that can take it"
+        )
+    }))
 }
 
 fn not_owned(key: &str, name: &str) -> VolumeRefusal {

@@ -111,7 +111,7 @@ impl fmt::Display for Data {
 
 /// Why no snapshot or backup has the data of [`untracked_in`].
 pub(crate) const WHY_UNTRACKED: &str =
-    "it is no folder of data on a local disk, or nothing ties its service to that node";
+    "it is no folder of data on a local disk, or its service may write it on several nodes";
 
 /// The data without a volume to which a stack's services write.
 pub(crate) fn untracked_in(view: &Snapshot, stack: &str) -> BTreeSet<Data> {

@@ -389,3 +389,118 @@ fn restore_also_replaces_a_reader_that_started_before_the_folder_had_a_volume() 
 
     shop.shows("exec shop_web.1 cat /pg/rows", "saved");
 }
+
+/// A stack whose services have Docker's rules.
+fn deployed_shop(compose: &str) -> Project {
+    let shop = Project::new(&compose.replace("name: shop\n", ""));
+    for folder in ["pg", "uploads"] {
+        fs::create_dir(shop.path(folder)).unwrap();
+    }
+    let _ = shop.swarm("stack deploy -c compose.yaml shop").ok();
+    shop
+}
+
+#[test]
+#[ignore = "needs root"]
+fn uploads_of_a_deployed_stack_take_their_service_labels_and_survive_the_loss_of_all_hosts() {
+    let labels =
+        "    deploy: {labels: {swarm.backup.schedule: 0 4 * * *, swarm.backup.keep: weekly=9}}\n";
+    let compose = SHOP.replace("[uploads:/uploads]\n", &format!("[./uploads:/uploads]\n{labels}"));
+    let shop = deployed_shop(compose.split("\nvolumes:").next().unwrap());
+    let [_, uploads] = ["pg", "uploads"].map(|it| shop.volume(it));
+    shop.shows(&format!("volume inspect {uploads}"), "weekly=9");
+    let _ = shop.swarm("service update --label-add swarm.backup.keep=weekly=10 shop_web").ok();
+    shop.shows(&format!("volume inspect {uploads}"), "weekly=10");
+    shop.store("saved");
+    let _ = shop.swarm("stack backup shop").ok();
+    shop.store("mistake");
+
+    let _ = shop.swarm("stack restore --yes --at now shop").ok();
+    shop.has("saved");
+
+    let _ = shop.swarm("service scale shop_web=0").ok();
+    let _ = shop.swarm("stack backup shop").ok();
+    let _ = shop.swarm("service scale shop_web=1").ok();
+    let _ = shop.swarm("backup").ok();
+    let Project { dir, node } = shop;
+    drop(node);
+    let shop = Project { dir, node: Node::start() };
+    for folder in ["pg", "uploads"] {
+        fs::remove_dir_all(shop.path(folder)).unwrap();
+        shop.write(&format!("{folder}/.gitkeep"), "");
+    }
+    let repository = shop.repository();
+    let restore = format!(
+        "restore --take-over {repository} --env-file ../env --key-file ../key --wait-for-nodes 0s"
+    );
+    let _ = shop.swarm(&restore).ok();
+    shop.has("saved");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn automatic_volume_follows_the_labels_of_its_service() {
+    let compose = |labels: &str| {
+        SHOP.replace("volumes: [./pg:/var/lib/db]", &format!("deploy: {{labels: {{{labels}}}}}"))
+    };
+    let shop = Project::new(&compose("swarm.backup.schedule: 0 4 * * *"));
+    let labels = "volume inspect --format {{.Labels}} shop_db.1.var-lib-db";
+    let _ = shop.swarm("up").ok();
+    shop.shows(labels, "0 4 * * *");
+
+    shop.write("compose.yaml", &compose("swarm.backup.schedule: 0 5 * * *"));
+    let _ = shop.swarm("up --yes").ok();
+    shop.shows(labels, "0 5 * * *");
+    let _ = shop.swarm("up --project-name trial --data-from shop").ok();
+
+    shop.write("compose.yaml", &compose(""));
+    let _ = shop.swarm("up --yes").ok();
+    assert!(!shop.swarm(labels).ok().contains("schedule"));
+    let idle = shop.swarm("service update --label-add swarm.backup.keep=all shop_web");
+    assert!(idle.stderr.contains("swarm.backup.keep of service shop_web has no effect"), "{idle}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn older_database_starts_on_a_folder_only_once_that_is_restored_or_emptied() {
+    let shop = Project::new(SHOP);
+    let cmd = ["busybox", "httpd", "-f", "-p", "5432"].map(String::from).to_vec();
+    let volumes = vec!["/var/lib/db".to_owned()];
+    let config = Config { cmd, volumes, exposed: vec!["5432/tcp".to_owned()], ..Config::default() };
+    let newer = Config { env: vec!["VERSION=2".to_owned()], ..config };
+    shop.node.load(&busybox("db:2", &newer, Layers::Plain));
+    let up = |image: &str, options: &str| {
+        shop.write("compose.yaml", &SHOP.replace("db:1", image));
+        shop.swarm(&format!("up {options}"))
+    };
+    let _ = up("db:1", "").ok();
+    let volume = shop.volume("pg");
+    shop.store("old");
+    let _ = shop.swarm(&format!("volume backup {volume}")).ok();
+    let _ = up("db:2", "--yes").ok();
+    shop.store("new");
+    let _ = shop.swarm("down").ok();
+
+    let refused = up("db:1", "--yes");
+    assert!(refused.to_string().contains("does not return to db:1"), "{refused}");
+    assert_eq!(shop.read("pg/rows"), "new\n");
+
+    let _ = shop.swarm(&format!("volume restore --yes {volume}")).ok();
+    let _ = up("db:1", "--yes").ok();
+    assert_eq!(shop.node.inside("shop_db.1", "cat /var/lib/db/rows").ok(), "old");
+
+    // The first task on a folder starts before that has a volume.
+    let _ = shop.swarm("down --volumes --yes").ok();
+    let _ = up("db:2", "--yes").ok();
+    let record = shop.node.dir().join("state/volumes").join(shop.volume("pg")).join("folder.json");
+    until("the node has seen the files", || match fs::read_to_string(&record).unwrap() {
+        text if text.contains("\"filled_by\":null") => Err(text),
+        _ => Ok(()),
+    });
+    let _ = shop.swarm("down").ok();
+    let refused = up("db:1", "--yes");
+    assert!(refused.to_string().contains("does not return to db:1"), "{refused}");
+
+    fs::remove_dir_all(shop.path("pg")).unwrap();
+    let _ = up("db:1", "--yes").ok();
+}
