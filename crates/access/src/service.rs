@@ -13,7 +13,9 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::volume_names::overlap;
-use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_VERIFY_LABEL, VolumePolicy};
+use swarm_types::volume_policy::{
+    BACKUP_BEFORE_LABEL, BACKUP_SCHEDULE_LABEL, BACKUP_VERIFY_LABEL, OFF, VolumePolicy,
+};
 use swarm_types::{Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
@@ -202,7 +204,8 @@ type Setting<'a> = (&'static str, &'a str);
 pub(crate) fn admin_settings(policy: &VolumePolicy) -> Vec<Setting<'_>> {
     let hook = policy.before.as_deref().map(|command| (BACKUP_BEFORE_LABEL, command));
     let verify = policy.verify.as_ref().map(|times| (BACKUP_VERIFY_LABEL, times.line.as_str()));
-    hook.into_iter().chain(verify).collect()
+    let off = policy.is_backup_off.then_some((BACKUP_SCHEDULE_LABEL, OFF));
+    hook.into_iter().chain(verify).chain(off).collect()
 }
 
 /// The [`admin_settings`] of a spec's mounts, each after its volume's name. Those for its automatic volumes come after

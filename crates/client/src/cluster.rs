@@ -10,6 +10,7 @@ use swarm_types::object::node::TlsInfo;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::{ClusterId, Meta, Sensitive};
 
+use crate::recovery_file::RecoveryFile;
 use crate::retry::{call, read};
 use crate::services::request_id;
 use crate::{Client, ClientError, Consistency};
@@ -148,15 +149,15 @@ impl Client {
         })
     }
 
-    /// The key that seals the cluster's backups in the repository.
+    /// What a restore from the repository needs.
     ///
     /// # Errors
     ///
     /// [`ClientError::Refused`] if the cluster never had a backup repository.
-    pub fn backup_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
+    pub fn backup_key(&self) -> BoxFuture<'_, Result<RecoveryFile, ClientError>> {
         Box::pin(async move {
             let answer = read!(self.control().get_backup_key(v1::GetBackupKeyRequest {}))?;
-            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+            RecoveryFile::try_from(answer).map_err(|error| self.unreadable(error))
         })
     }
 
@@ -165,11 +166,11 @@ impl Client {
     /// # Errors
     ///
     /// As [`Self::backup_key`].
-    pub fn rotate_backup_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
+    pub fn rotate_backup_key(&self) -> BoxFuture<'_, Result<RecoveryFile, ClientError>> {
         Box::pin(async move {
             let request = v1::RotateBackupKeyRequest { request_id: request_id() };
             let answer = call!(self.control().rotate_backup_key(request))?;
-            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+            RecoveryFile::try_from(answer).map_err(|error| self.unreadable(error))
         })
     }
 

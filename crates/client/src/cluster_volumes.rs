@@ -9,6 +9,7 @@ use swarm_types::fault::{FailoverFault, ProtectionFault, VolumeFault};
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{CopyMark, CopyRole, ReportedVolume, VolumeScope};
 use swarm_types::object::volume_operation::Operation;
+use swarm_types::schedule::ScheduleSpec;
 use swarm_types::text::{decimal_size, human_duration};
 use swarm_types::{Node, NodeId, Volume, VolumeId};
 
@@ -51,6 +52,8 @@ pub struct ClusterVolume {
     pub log_awaits_stop: bool,
     /// One for each path at which its services keep data that an export of it lacks.
     pub export_warnings: Vec<String>,
+    /// When it is saved: by its label, that of its group, or the default.
+    pub backup_schedule: Option<ScheduleSpec>,
 }
 
 impl ClusterVolume {
@@ -131,6 +134,7 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             needs_conversion: it.needs_conversion,
             log_awaits_stop: it.log_awaits_stop,
             export_warnings: it.export_warnings,
+            backup_schedule: it.backup_schedule.map(TryInto::try_into).transpose()?,
             history: it.history_ns.map(Duration::from_nanos),
             history_fault: it.history_fault.map(field::fault),
             faults: it.faults.into_iter().map(field::fault).collect(),

@@ -72,6 +72,7 @@ mod nodes;
 mod payload;
 mod pin;
 mod problems;
+mod recovery_file;
 mod remote;
 mod resolve;
 mod retry;
@@ -135,6 +136,7 @@ pub use networks::CreatedNetwork;
 pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdict};
 pub use payload::{PayloadApi, RotationEffect};
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
+pub use recovery_file::RecoveryFile;
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{

@@ -268,6 +268,7 @@ pub(crate) fn first_cluster(
         acme_account: None,
         backup_key: None,
         backup_key_needs_export: false,
+        stacks_without_defaults: Vec::new(),
         repository_owner: String::new(),
         repository: Default::default(),
         removed_nodes: Vec::new(),

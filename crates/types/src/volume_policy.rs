@@ -6,7 +6,7 @@ mod backup_retention;
 use std::time::Duration;
 
 pub use self::backup_retention::Retention;
-use crate::schedule::ScheduleSpec;
+use crate::schedule::{Overlap, ScheduleSpec};
 use crate::spec::Annotations;
 use crate::text::parse_duration;
 
@@ -48,12 +48,27 @@ pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
 /// would elect another primary.
 pub const PLAIN_MAX_PAUSE: Duration = Duration::from_secs(20);
 
+/// The value of a label that turns a default off.
+pub const OFF: &str = "off";
+/// The first level at which volumes without labels are protected.
+pub const DEFAULTS_LEVEL: u32 = 3;
+/// Data above this size gets its first backup only when a user asks for that, so that nobody gets a surprise bill.
+pub const MAX_UNASKED_BYTES: u64 = 50_000_000_000;
+
+/// The schedule of backups without a label.
+#[must_use]
+pub fn nightly() -> ScheduleSpec {
+    ScheduleSpec { line: "0 3 * * *".to_owned(), zone: None, overlap: Overlap::Skip }
+}
+
 /// The options of a volume, apart from its scope.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VolumePolicy {
-    /// When backups start.
+    /// When backups start; `None` for [`nightly`] ones, or none.
     pub schedule: Option<ScheduleSpec>,
-    /// See [`BACKUP_VERIFY_LABEL`]. Only set together with `schedule`, whose time zone it has.
+    /// [`BACKUP_SCHEDULE_LABEL`] is [`OFF`], so only a request that names the volume saves it.
+    pub is_backup_off: bool,
+    /// See [`BACKUP_VERIFY_LABEL`]. It has the time zone of `schedule`.
     pub verify: Option<ScheduleSpec>,
     /// Which backups stay; see [`Retention::of_group`].
     pub retention: Option<Retention>,

@@ -18,7 +18,6 @@ services:
 volumes:
   data:
     labels:
-      swarm.backup.schedule: "0 3 * * *"    # backed up every night
       swarm.volume.history: 24h             # undo for a day; commits are slower
 secrets:
   db_password: {environment: DB_PASSWORD}

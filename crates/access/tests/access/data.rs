@@ -223,6 +223,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
             failover_began_as: None,
             group: 0,
             data_revision: None,
+            at_rest: None,
             nodes: Vec::new(),
             reported: None,
             id: id(),

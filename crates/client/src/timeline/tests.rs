@@ -91,6 +91,7 @@ fn tracked(name: &str, stack: &str, service: &str) -> ClusterVolume {
         faults: Vec::new(),
         standby_problem: None,
         failover_node: None,
+        backup_schedule: None,
         restore_node: None,
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the settings of backups, takes their repository over, and serves the backup key.
+//! Checks the settings of backups, takes their repository over, and serves the content of the recovery file.
 //!
 //! The key is independent of the repository's password, and no worker gets it.
 
@@ -171,6 +171,7 @@ pub(super) fn apply_settings(next: &mut Cluster, old: Option<&BackupConfig>) {
         if next.backup_key.is_none() {
             generate_key(next);
         }
+        next.backup_key_needs_export = true;
         next.repository.fault = None;
     }
     if next.spec.backup.as_ref().map(|it| &it.repository) != old.map(|it| &it.repository) {
@@ -199,7 +200,15 @@ pub(super) async fn check_rotation(snapshot: &Snapshot, new: &SecretSpec) -> Res
 }
 
 fn response(snapshot: &Snapshot) -> Result<v1::BackupKeyResponse, Status> {
-    Ok(v1::BackupKeyResponse { key: Some(stored_key(cluster(snapshot)?)?.into()) })
+    let cluster = cluster(snapshot)?;
+    let config = cluster.spec.backup.as_ref();
+    let secret =
+        config.and_then(|it| snapshot.secret_by_name(&it.secret)).filter(|it| !it.internal);
+    Ok(v1::BackupKeyResponse {
+        key: Some(stored_key(cluster)?.into()),
+        repository: config.map(|it| it.repository.clone()).unwrap_or_default(),
+        env_file: secret.map(|it| (&it.spec.data).into()),
+    })
 }
 
 fn stored_key(cluster: &Cluster) -> Result<&Sensitive, Status> {

@@ -179,6 +179,7 @@ fn listed(
     faults.extend(missing_repository(snapshot, status.volume.name(), status.volume.policy()));
     let failover = status.failover_node(snapshot);
     let restore = status.restore_node(snapshot);
+    let backup_schedule = status.backup_schedule.as_ref().map(Into::into);
     let VolumeStatus { volume, state, node, problem, services, copies, standby_problem, .. } =
         status;
     let state = match state {
@@ -196,6 +197,7 @@ fn listed(
         history_fault: history.and_then(|it| it.faults().next()).map(field::put_fault),
         failover_node: failover.map(field::put_id),
         restore_node: restore.map(field::put_id),
+        backup_schedule,
         standby_problem: standby_problem.as_ref().map(field::put_fault),
         export_warnings: swarm_planner::export_warnings(snapshot, &volume),
         volume: Some(volume.as_ref().into()),

@@ -78,7 +78,7 @@ impl Dispatcher {
         if let JobReport::Done(result) = &mut report
             && result.phase == OperationPhase::Copying
         {
-            first_backup::confirm(&snapshot, node, id, result, self.core.raft.now())?;
+            first_backup::confirm(&snapshot, node, id, result)?;
         }
         let ids = &mut IdSource::system();
         let clock = self.core.raft.clock();

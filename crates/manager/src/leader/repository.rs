@@ -144,6 +144,7 @@ async fn recover_last_backup(core: &Core, root: &Root, volume: &Volume) -> Resul
         taken_at: stamp.time,
         position: stamp.position.filter(|_| state.level() >= POSITION_LEVEL),
         is_partial: last.path.is_some(),
+        at_rest: None,
         revision: last.revision,
     });
     let change = Change::SetVolumeActivity(volume.id, Box::new(activity));

@@ -42,6 +42,7 @@ pub use spec::{Submitted, admit_spec};
 use crate::admission::refusal::{InvalidRequest, RequestConflict, UnsupportedRequest};
 use crate::data::copies::pool::{departures, log_changes};
 use crate::data::operations::release_point;
+use crate::data::policy::backups;
 use crate::data::writers::written;
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
@@ -238,6 +239,7 @@ fn check_deployment(
     plan.warnings.extend(release_point::plan_warnings(&effect.after));
     plan.warnings.extend(departures(cx.view, &effect.after));
     plan.warnings.extend(log_changes(cx.view, &effect.after));
+    plan.warnings.extend(backups::beginnings(cx.view, &effect.after));
     plan.data_effects.extend(data_effects::of_conversions(cx.view, &effect.after));
     plan.data_effects.sort();
     plan.data_effects.dedup();

@@ -12,7 +12,7 @@ use swarm_types::{Change, ClusterTime, Expect, Expected, ObjectId, Service, Serv
 use super::deploy::is_revival;
 use super::jobs::no_migration_runs;
 use super::refusal::RunStateBlocker;
-use crate::data::policy::backup_hook;
+use crate::data::policy::{backup_hook, backups};
 use crate::facts::stack::{newest, services_of};
 use crate::review::effect::Effect;
 use crate::review::second_writer::beside_repairs;
@@ -156,7 +156,7 @@ fn interrupted_run(view: &Snapshot, service: &Service) -> Option<String> {
 /// A warning for each volume whose scheduled backups this stop suspends.
 fn suspended_backups(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let mut warnings = Vec::new();
-    for volume in after.volumes().filter(|volume| volume.policy().schedule.is_some()) {
+    for volume in after.volumes().filter(|it| backups::own_schedule(after, it).is_some()) {
         // An earlier stop has suspended them already.
         if backup_hook::stop_fault(before, volume).is_some() {
             continue;

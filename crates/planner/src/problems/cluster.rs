@@ -72,12 +72,12 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
     of_faults(format!("cluster/{}", kind.as_str()), kind, "cluster", faults.iter().map(Fault::from))
 }
 
-/// A warning if the cluster has backups, but their key has not been exported.
+/// A warning if the cluster has backups, but no recovery file for them.
 fn backup_key(view: &Snapshot) -> Option<Problem> {
     let cluster = view.cluster()?;
     (cluster.spec.backup.is_some() && cluster.backup_key_needs_export).then(|| {
-        let text = "the backup key has not been exported, and a lost cluster cannot be restored \
-                    without it";
+        let text = "no recovery file has the present backup settings and keys, and a lost cluster \
+                    cannot be restored without them";
         let advice = "run `swarm backup-key backup.key`, and keep that file outside the cluster";
         of_cluster(ProblemKind::BackupKey, Severity::Warning, text, advice)
     })

@@ -18,7 +18,7 @@ use crate::VolumeStatus;
 use crate::data::copies::pool::is_empty;
 use crate::data::images::automatic::{Ephemeral, WHY_EPHEMERAL, is_automatic};
 use crate::data::placement::group::VolumeGroup;
-use crate::data::policy::history;
+use crate::data::policy::{backups, history};
 use crate::data::writers::untracked_of;
 use crate::facts::mounts::{SETTINGS_FILE_ADVICE, has_writable_bind, users_of};
 
@@ -77,11 +77,7 @@ fn needs_schedule(view: &Snapshot, status: &VolumeStatus) -> bool {
         return false;
     }
     // A named volume of the group is the better place for the label.
-    if is_automatic(volume) && group.iter().any(|other| !is_automatic(other)) {
-        return false;
-    }
-    // The schedule of any volume saves its whole group.
-    group.iter().all(|it| it.policy().schedule.is_none())
+    !is_automatic(volume) || backups::is_too_large(volume) || group.into_iter().all(is_automatic)
 }
 
 /// One warning for each ephemeral path that a user may believe to be safe: its service also has a volume, or
@@ -90,7 +86,8 @@ fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
     // Each path is listed under the first volume that makes it look safe.
     let mut volume_by_path = BTreeMap::new();
     let mut searched_stacks = BTreeSet::new();
-    for volume in statuses.iter().map(|it| &*it.volume) {
+    for status in statuses {
+        let volume = &*status.volume;
         let stack = volume.stack.as_str();
         let has_stack = !stack.is_empty();
         let mut users = users_of(view, volume.name(), volume.slot);
@@ -100,7 +97,7 @@ fn ephemeral(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
         }
         let mut paths = Ephemeral::of(view, users);
         // The stack's first volume with a schedule adds the paths of all services in the stack.
-        if has_stack && volume.policy().schedule.is_some() && searched_stacks.insert(stack) {
+        if has_stack && status.backup_schedule.is_some() && searched_stacks.insert(stack) {
             paths.extend(Ephemeral::in_stack(view, stack));
         }
         for path in paths {
@@ -158,24 +155,26 @@ fn describe(volumes: &[&Volume], now: Timestamp) -> String {
             let age = in_words(now.since(last.taken_at));
             format!("volume {names} has no schedule for backups, and was last saved {age} ago")
         }
+        None if backups::is_too_large(volume) => {
+            format!("volume {names} has no backup, because it has over 50 GB and no schedule")
+        }
         None => format!("volume {names} has no backup"),
     }
 }
 
 /// How to schedule backups for the volumes. Names only the steps that are still missing.
 fn advice(view: &Snapshot, volumes: &[&Volume]) -> String {
-    let mut advice = "run ".to_owned();
     let has_repository = view.cluster().is_some_and(|cluster| cluster.spec.backup.is_some());
-    if !has_repository {
-        advice += "`swarm update --backup-repository ADDRESS --backup-secret SECRET`, then ";
-    }
     let command = format!("swarm volume update --label-add {BACKUP_SCHEDULE_LABEL}='0 3 * * *'");
-    advice += &match volumes {
-        [volume] => format!("`{command} {}`", volume.name()),
-        _ => format!("`{command} VOLUME` for each"),
+    let mut advice = match volumes {
+        _ if !has_repository => {
+            "run `swarm update --backup-repository ADDRESS --backup-secret SECRET`".to_owned()
+        }
+        [volume] => format!("run `{command} {}`, or set that label to off", volume.name()),
+        _ => format!("run `{command} VOLUME` for each, or set that label to off"),
     };
     if volumes.iter().any(|it| it.folder.is_none() && history::period(view, it).is_none()) {
-        advice += &format!("; to undo mistakes, also add {HISTORY_LABEL}=24h");
+        advice += &format!("; to undo mistakes, also add the volume label {HISTORY_LABEL}=24h");
     }
     advice
 }

@@ -162,12 +162,7 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     if !has_data || status.copies.is_empty() {
         return None;
     }
-    let has_schedule = volume.policy().schedule.is_some();
-    let text = if has_schedule {
-        format!("volume {name} gets no scheduled backups, because it is not mounted by any service")
-    } else {
-        format!("volume {name} is not mounted by any service")
-    };
+    let text = format!("volume {name} is not mounted by any service");
     let keep = if let Some(folder) = &volume.folder {
         format!("deploy a service that mounts {}", folder.path)
     } else if volume.anonymous_path.is_empty() {

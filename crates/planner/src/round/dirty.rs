@@ -202,6 +202,8 @@ impl Dirty {
                 self.all |= old.spec.encrypt_networks != new.spec.encrypt_networks;
                 self.all |= old.spec.https != new.spec.https;
                 self.all |= old.repository.state != new.repository.state;
+                self.all |= old.level != new.level;
+                self.all |= old.stacks_without_defaults != new.stacks_without_defaults;
             }
             Event::Updated { old: Object::Volume(old), new: object @ Object::Volume(new) } => {
                 // The volume's record of a service's image decides whether its waiting tasks may start.

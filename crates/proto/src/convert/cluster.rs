@@ -99,6 +99,7 @@ mirror!(Cluster {
     unlock_key: need,
     backup_key: maybe,
     backup_key_needs_export: same,
+    stacks_without_defaults: same,
     repository_owner: same,
     repository: filled,
     removed_nodes: list,

@@ -66,6 +66,7 @@ mirror!(OwnCertificate { chain: same, key: same });
 mirror!(ScheduleSpec { line: same, zone: same, overlap: word });
 mirror!(VolumePolicy {
     schedule: maybe,
+    is_backup_off: same,
     verify: maybe,
     retention: maybe,
     before: same,

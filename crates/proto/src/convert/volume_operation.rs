@@ -53,6 +53,7 @@ mirror!(Operation {
     failover_began_as: maybe_word,
     group: same,
     data_revision: maybe,
+    at_rest: maybe,
     nodes: ids,
     reported: maybe,
     phase: word,
@@ -86,7 +87,7 @@ mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
     as { expected_pause_ns = expected_pause: span });
 mirror!(OperationOutcome { id: id, kind: word, fault: maybe_fault, warnings: faults }
     as { ended_at_ns = ended_at: time, pause_ns = pause: span });
-mirror!(BackupRecord { snapshot: same, position: maybe, is_partial: same, revision: maybe } as {
+mirror!(BackupRecord { snapshot: same, position: maybe, is_partial: same, revision: maybe, at_rest: maybe } as {
     taken_at_ns = taken_at: time,
 });
 mirror!(StandbyCopy { node: id, name: same, snapshot: same, position: maybe } as {

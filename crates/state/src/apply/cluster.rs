@@ -52,7 +52,9 @@ impl Txn {
             return invalid("epoch, level and key clock of the cluster only grow");
         }
         let removed_nodes = old.removed_nodes.clone();
-        let mut cluster = Cluster { meta: old.meta.clone(), removed_nodes, ..new.clone() };
+        let stacks_without_defaults = self.stacks_without_defaults(old, new.level);
+        let meta = old.meta.clone();
+        let mut cluster = Cluster { meta, removed_nodes, stacks_without_defaults, ..new.clone() };
         let is_repository_changed = old.repository.state != new.repository.state;
         // The cluster was forced anew, and nodes of the old one may still write to the repository.
         if new.epoch > old.epoch {

@@ -4,6 +4,7 @@
 //! object increase. [`crate::State`] handles whole groups, retries and panics.
 
 mod alert;
+mod backup_defaults;
 mod certificate;
 mod cluster;
 mod concurrent_deploys;
@@ -124,6 +125,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
     if origin.is_some() {
         txn.check_host_access(first)?;
         txn.check_stack_restores(changes, first)?;
+        txn.begin_defaults(changes)?;
     }
     txn.update_kinds(first)?;
     txn.remove_empty_stacks(first)
@@ -391,6 +393,7 @@ impl Txn {
             Change::CreateSecret(secret) => self.create(Secret::clone(secret)),
             Change::UpdateSecret(id, spec) => self.update_payload::<Secret>(*id, spec),
             Change::RenameSecret(id, annotations) => {
+                self.outdate_recovery_file(*id)?;
                 self.rename_payload::<Secret>(*id, annotations)
             }
             Change::RemoveSecret(id) => self.remove_payload::<Secret>(*id),

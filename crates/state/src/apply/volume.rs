@@ -191,10 +191,11 @@ impl Txn {
         scope: VolumeScope,
         node: Option<NodeId>,
     ) -> Result<(), Refusal> {
-        let old = Arc::clone(self.need::<Volume>(id)?);
-        if old.scope == scope {
+        if self.need::<Volume>(id)?.scope == scope {
             return Ok(());
         }
+        self.end_routine(id)?;
+        let old = Arc::clone(self.need::<Volume>(id)?);
         if old.folder.is_some() {
             return invalid(format!("volume {} is a host folder, which has one copy", old.name()));
         }
@@ -212,6 +213,7 @@ impl Txn {
         node: Option<NodeId>,
         copy: CurrentCopy,
     ) -> Result<(), Refusal> {
+        self.end_routine(id)?;
         let old = self.need::<Volume>(id)?;
         if old.scope != VolumeScope::Single {
             return invalid(format!("volume {} has a copy on each node", old.name()));
@@ -321,6 +323,7 @@ impl Txn {
     }
 
     pub(super) fn remove_volume(&mut self, id: VolumeId) -> Result<(), Refusal> {
+        self.end_routine(id)?;
         let volume = self.need::<Volume>(id)?;
         volume.busy_reason().map_or(Ok(()), invalid)?;
         if let Some(task) = self.tables.tasks_mounting(volume.name()).find(|task| task.wanted()) {

@@ -38,5 +38,5 @@ pub use progress::Progress;
 pub use rsync::{Destination, Folder, Pass, receive};
 pub use sandbox::forbid_writing_below;
 pub use snapshot::{Frozen, OnCopied, Party, PlainCopies};
-pub use space::{Usage, check_space, sync, usage};
+pub use space::{Usage, apparent_bytes, check_space, sync, usage};
 pub use trial::{Tool, try_sandbox};

@@ -34,6 +34,15 @@ pub async fn usage(folder: &Path) -> Result<Usage, Error> {
     Ok(Usage { bytes, files })
 }
 
+/// The length of all files in a folder, with their holes.
+///
+/// # Errors
+///
+/// As [`usage`].
+pub async fn apparent_bytes(folder: &Path) -> Result<u64, Error> {
+    within(DISK_TIMEOUT, "measure the volume", du(folder, "", "--bytes")).await
+}
+
 /// The bytes of a folder within a volume. A link in `part` resolves within the sandbox.
 pub(crate) async fn bytes_of(folder: &Path, part: &str) -> Result<u64, Error> {
     within(DISK_TIMEOUT, "measure the volume", du(folder, part, "--block-size=1")).await

@@ -9,7 +9,7 @@ use std::io::{self, BufWriter, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use swarm_client::{Client, LocalState};
+use swarm_client::{Client, LocalState, RecoveryFile};
 use swarm_crypto::backup::BackupWriter;
 use swarm_types::Sensitive;
 use tempfile::NamedTempFile;
@@ -18,7 +18,7 @@ use crate::output::Printer;
 use crate::prompt;
 
 /// Longest key file in bytes.
-const MAX_KEY_BYTES: u64 = 64 << 10;
+pub(super) const MAX_KEY_BYTES: u64 = 64 << 10;
 /// Stands for standard input and output.
 pub(super) const STREAM: &str = "-";
 const NO_VOLUME_DATA: &str =
@@ -58,6 +58,9 @@ impl Key {
         let key = Sensitive::new(key);
         read.with_context(|| format!("read the key file {}", path.display()))?;
         let text = key.expose();
+        if let Some(recovery) = RecoveryFile::parse(text) {
+            return Ok(Some(recovery.key));
+        }
         let text = text.strip_suffix(b"\n").unwrap_or(text);
         Ok(Some(Sensitive::new(text.strip_suffix(b"\r").unwrap_or(text).to_vec())))
     }

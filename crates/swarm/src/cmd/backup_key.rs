@@ -1,6 +1,6 @@
 //! `swarm backup-key [--rotate] FILE|-`
 //!
-//! Writes the key that `swarm restore --backup-repository` needs. Only `-` prints it.
+//! Writes the recovery file, which is all that `swarm restore` needs. Only `-` prints it.
 //! `swarm doctor` warns until this command has confirmed the write.
 
 use std::io::Write;
@@ -16,7 +16,7 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct BackupKey {
-    /// Replace the key first. Earlier backups still need the old key
+    /// Replace the backup key first. Earlier backups still need the old file
     #[arg(long)]
     rotate: bool,
     /// File to create; - writes to standard output
@@ -29,9 +29,9 @@ pub(crate) async fn run(args: BackupKey, client: &Client, out: &mut Printer) -> 
         if args.rotate { client.rotate_backup_key().await } else { client.backup_key().await }
     };
     if args.file == Path::new(STREAM) {
-        let key = fetch().await?;
-        out.bytes(line(&key).expose())?;
-        return confirm(&key, client).await;
+        let recovery = fetch().await?;
+        out.bytes(recovery.to_bytes().expose())?;
+        return confirm(&recovery.key, client).await;
     }
     let name = args.file.display();
     ensure!(!args.file.exists(), "{name} exists already: remove it, or name another file");
@@ -39,19 +39,16 @@ pub(crate) async fn run(args: BackupKey, client: &Client, out: &mut Printer) -> 
     // Only its owner can read the file. It is created first, so that a bad path rotates no key.
     let file = NamedTempFile::with_prefix_in(".swarm-key-", folder.unwrap_or(Path::new(".")));
     let mut file = file.with_context(|| format!("create {name}"))?;
-    let key = fetch().await?;
-    let written = file.write_all(line(&key).expose()).and_then(|()| file.as_file().sync_all());
+    let recovery = fetch().await?;
+    let written =
+        file.write_all(recovery.to_bytes().expose()).and_then(|()| file.as_file().sync_all());
     let written = written.and_then(|()| Ok(file.persist_noclobber(&args.file)?));
     written.with_context(|| format!("write {name}"))?;
-    confirm(&key, client).await?;
-    Ok(out.line(format_args!("Wrote the backup key to {name}. Move it off the cluster's hosts."))?)
-}
-
-fn line(key: &Sensitive) -> Sensitive {
-    Sensitive::new([key.expose(), b"\n"].concat())
+    confirm(&recovery.key, client).await?;
+    Ok(out.line(format_args!("Wrote the recovery file {name}. Move it off the cluster's hosts."))?)
 }
 
 async fn confirm(key: &Sensitive, client: &Client) -> anyhow::Result<()> {
     let confirmed = client.confirm_backup_key(key).await;
-    confirmed.context("the key was written, but the cluster has not recorded that")
+    confirmed.context("the file was written, but the cluster has not recorded that")
 }

@@ -99,7 +99,7 @@ pub(crate) enum Command {
     Ca(ca::Ca),
     /// Save the cluster, without volume data, in its repository or an encrypted file
     Backup(backup::Backup),
-    /// Save or replace the key of the cluster's backups in the repository
+    /// Write the recovery file, which restores the cluster from its repository
     BackupKey(backup_key::BackupKey),
     /// Create a cluster from a backup, on a new host
     #[cfg(feature = "daemon")]

@@ -1,6 +1,6 @@
 //! `swarm restore [...] FILE|-`, `swarm restore --backup-repository ADDRESS --env-file FILE [...]`
 //!
-//! The backup is decrypted here: the daemon gets only its records.
+//! `FILE` is a recovery file, which names a repository, or a backup itself. The backup is decrypted here: the daemon gets only its records.
 //!
 //! The restored state records its [`RestorePoint`]. Each later step looks at the cluster and does
 //! only what is missing, so the same command continues an interrupted restore.
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use sha2::{Digest, Sha256};
-use swarm_client::{Client, LocalState, Restoring};
+use swarm_client::{Client, LocalState, RecoveryFile, Restoring};
 use swarm_crypto::backup::{BackupReader, LockedBackup};
 use swarm_types::Sensitive;
 use swarm_types::fault::ClusterBackupFault;
@@ -27,7 +27,7 @@ use swarm_types::object::cluster::RestorePoint;
 use swarm_types::spec::node::{Availability, NodeRole};
 
 use self::repository::{Source, describe};
-use super::backup::{Key, NO_TERMINAL, STREAM};
+use super::backup::{Key, MAX_KEY_BYTES, NO_TERMINAL, STREAM};
 use crate::cmd::all_done;
 use crate::cmd::join_token::Command;
 use crate::flags::{choices, grammar};
@@ -39,8 +39,8 @@ const IN_A_SWARM: &str = "this node is already part of a cluster: restore on ano
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  swarm restore --take-over --backup-repository /mnt/backups --env-file backup.env --key-file backup.key
-  swarm restore --drill --backup-repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore --take-over backup.key
+  swarm restore --drill backup.key
   swarm restore swarm.backup")]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -68,29 +68,27 @@ pub(crate) struct Restore {
     take_over: bool,
     #[command(flatten)]
     from: RepositoryFlags,
-    /// Backup to read; - reads standard input
+    /// Recovery file of `swarm backup-key`, or a backup of `swarm backup FILE`; - reads standard input
     #[arg(value_name = "FILE|-", required_unless_present = "repository")]
     file: Option<PathBuf>,
+    /// The key of the recovery file.
+    #[arg(skip)]
+    recovery_key: Option<Sensitive>,
 }
 
 #[derive(clap::Args, Debug)]
 struct RepositoryFlags {
-    /// Restore the cluster and its volumes from this backup repository
-    #[arg(
-        long = "backup-repository",
-        value_name = "ADDRESS",
-        requires = "env_file",
-        help_heading = "Repository"
-    )]
+    /// Restore the cluster and its volumes from this backup repository [default: that of the recovery file]
+    #[arg(long = "backup-repository", value_name = "ADDRESS", help_heading = "Repository")]
     repository: Option<String>,
-    /// File with the content of the backup secret
-    #[arg(long, value_name = "FILE", requires = "repository", help_heading = "Repository")]
+    /// File with the content of the backup secret [default: that of the recovery file]
+    #[arg(long, value_name = "FILE", help_heading = "Repository")]
     env_file: Option<PathBuf>,
     /// Snapshot of the cluster to restore [default: the newest]
-    #[arg(long, value_name = "ID", requires = "repository", help_heading = "Repository")]
+    #[arg(long, value_name = "ID", help_heading = "Repository")]
     snapshot: Option<String>,
     /// Restore no volumes, because their nodes still exist
-    #[arg(long, requires = "repository", help_heading = "Repository")]
+    #[arg(long, help_heading = "Repository")]
     no_volumes: bool,
     /// How long former nodes may take to connect, before their volumes are restored on this node
     #[arg(
@@ -103,18 +101,52 @@ struct RepositoryFlags {
     wait_for_nodes: Duration,
 }
 
-pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    ensure!(
-        args.file.is_none() || args.from.repository.is_none(),
-        "conflicting options: name either a file or --backup-repository"
-    );
-    let earlier = earlier_restore(&args, client).await?;
-    match (&args.from.repository, &args.from.env_file) {
-        (Some(address), Some(env_file)) => {
-            from_repository(&args, &Source::open(address, env_file)?, earlier, client, out).await
-        }
-        _ => from_file(&args, earlier, client, out).await,
+pub(crate) async fn run(
+    mut args: Restore,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let mut env_file = None;
+    if let Some(file) = args.file.clone() {
+        let (head, rest) = open(&file).with_context(|| format!("open {}", file.display()))?;
+        let Some(recovery) = RecoveryFile::parse(head.expose()) else {
+            let from = &args.from;
+            let has_options = from.repository.is_some()
+                || from.env_file.is_some()
+                || from.snapshot.is_some()
+                || from.no_volumes;
+            ensure!(
+                !has_options,
+                "conflicting options: {} is no recovery file, so the options for a repository don't apply",
+                file.display()
+            );
+            let earlier = earlier_restore(&args, client).await?;
+            return from_file(&args, &file, head.expose().chain(rest), earlier, client, out).await;
+        };
+        args.from.repository.get_or_insert(recovery.address);
+        args.recovery_key = Some(recovery.key);
+        env_file = Some(recovery.env_file);
     }
+    if let Some(path) = &args.from.env_file {
+        let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
+        env_file = Some(Sensitive::new(content));
+    }
+    let address = args.from.repository.as_deref().filter(|it| !it.is_empty());
+    let (address, env_file) = address.zip(env_file).context(
+        "the repository is not known: name the recovery file of `swarm backup-key`, or pass \
+         --backup-repository and --env-file",
+    )?;
+    let earlier = earlier_restore(&args, client).await?;
+    from_repository(&args, &Source::open(address, env_file)?, earlier, client, out).await
+}
+
+/// The start of a file, which has all of a recovery file, and its rest. A pipe can be read only once.
+fn open(file: &Path) -> io::Result<(Sensitive, Box<dyn Read + Send>)> {
+    let mut input: Box<dyn Read + Send> =
+        if file == Path::new(STREAM) { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
+    let mut head = Vec::new();
+    input.by_ref().take(MAX_KEY_BYTES).read_to_end(&mut head)?;
+    Ok((Sensitive::new(head), input))
 }
 
 /// The restore that has made this node a manager; `None` if the node is in no swarm.
@@ -137,20 +169,15 @@ async fn earlier_restore(args: &Restore, client: &Client) -> anyhow::Result<Opti
 
 async fn from_file(
     args: &Restore,
+    file: &Path,
+    input: impl Read + Send,
     earlier: Option<RestorePoint>,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let file =
-        args.file.as_deref().context("no backup given: name a file, or --backup-repository")?;
     let name = file.display().to_string();
     let from_stdin = file == Path::new(STREAM);
     ensure!(!from_stdin || args.key.key_file.is_some(), "pass --key-file to read from stdin");
-    let input: Box<dyn Read + Send> = if from_stdin {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(file).with_context(|| format!("open {name}"))?)
-    };
     let mut backup = unlock(args, input, &name, out)?;
     // The first chunk has the hash of the whole state.
     let mut first = backup.chunk().with_context(|| format!("read {name}"))?;
@@ -222,7 +249,10 @@ fn unlock<R: Read>(
 ) -> anyhow::Result<BackupReader<io::BufReader<R>>> {
     let locked = LockedBackup::read(io::BufReader::new(input));
     let locked = locked.with_context(|| format!("read {name}"))?;
-    let passphrase = args.key.read("Passphrase of the backup: ", out)?.context(NO_TERMINAL)?;
+    let passphrase = match &args.recovery_key {
+        Some(key) if args.key.key_file.is_none() => key.clone(),
+        _ => args.key.read("Passphrase of the backup: ", out)?.context(NO_TERMINAL)?,
+    };
     locked.unlock(&passphrase).with_context(|| format!("open {name}"))
 }
 

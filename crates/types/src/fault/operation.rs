@@ -226,6 +226,13 @@ faults! {
                  otherwise free space for a second local copy, or back up a dump with the label \
                  {BACKUP_PATH_LABEL}"
             );
+        /// The first backup of a volume without a schedule found too much data.
+        TooLargeUnasked "backup_too_large_unasked" { volume: String }
+            => format!("volume {volume} has over 50 GB, and is saved only if you ask for that"),
+            format!(
+                "run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {volume}`, or set \
+                 that label to off"
+            );
         /// The command of `swarm.backup.before` exited with an error.
         HookFailed "backup_hook_failed" { volume: String, exit_code: u32, output: Output }
             => format!("the command before the backup of volume {volume} exited with code {exit_code}");
@@ -310,6 +317,16 @@ faults! {
         EarlierSnapshotsDeleted "earlier_snapshots_deleted" { volume: String }
             => format!("the earlier snapshots of {volume} were deleted from the repository"),
             format!("find out what deleted them, then run `swarm volume backup {volume}`");
+        /// A Redis without an append-only file did not write its dump before the backup. `age` is that of the dump.
+        RedisNotSaved "redis_not_saved" { service: String, age: Option<Duration> }
+            => match age {
+                Some(age) => format!(
+                    "service {service} did not save its keys first, so they are as of {} ago",
+                    in_words(*age)
+                ),
+                None => format!("service {service} did not save its keys first, and has no dump.rdb"),
+            },
+            "start it with `--appendonly yes`, or set swarm.backup.before to a command that saves";
         /// The backup stopped waiting for the leader to save the image that wrote the volume.
         ImageNotSavedYet "image_not_saved_yet"
             => "the volume's image may not be saved yet: an upload still runs";

@@ -607,10 +607,13 @@ pub const LABELS: &[Label] = &[
     Label {
         key: policy::BACKUP_SCHEDULE_LABEL,
         kinds: &[Volume, Service],
-        value: "a cron line, such as 0 3 * * *",
+        value: "a cron line, such as 0 3 * * *, or off",
         field: "policy.schedule",
-        effect: "Backups start at these times.",
-        set: |it, _, text| some(&mut it.policy.schedule, Some(cron(text)?)),
+        effect: "Backups start at these times; the default is each night at 03:00 UTC. Only an admin can turn them off.",
+        set: |it, _, text| match text {
+            policy::OFF => set(&mut it.policy.is_backup_off, Some(true)),
+            _ => some(&mut it.policy.schedule, Some(cron(text)?)),
+        },
     },
     Label {
         key: policy::BACKUP_TIME_ZONE_LABEL,
@@ -629,7 +632,7 @@ pub const LABELS: &[Label] = &[
         field: "policy.verify",
         effect: "At these times, the stack's newest backups are restored into a fork and started.",
         set: |it, _, text| {
-            let zone = need(&mut it.policy.schedule, policy::BACKUP_SCHEDULE_LABEL)?.zone.clone();
+            let zone = it.policy.schedule.as_ref().and_then(|it| it.zone.clone());
             some(&mut it.policy.verify, Some(ScheduleSpec { zone, ..cron(text)? }))
         },
     },

@@ -15,7 +15,7 @@ use crate::{ClockOffset, ClusterId, ClusterTime, Node, NodeId, Sensitive, Timest
 /// cluster is founded and never removed.
 ///
 /// Users write [`spec`](Self::spec) with [`Change::UpdateCluster`](crate::Change::UpdateCluster).
-/// Managers write the other fields, except `removed_nodes`, with
+/// Managers write the other fields, except `removed_nodes` and `stacks_without_defaults`, with
 /// [`Change::SetCluster`](crate::Change::SetCluster), which refuses to lower `epoch`, `level` or
 /// `key_clock`. The object holds private keys and join tokens, so don't hand it to clients as it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,8 +62,12 @@ pub struct Cluster {
     pub unlock_key: Sensitive,
     /// Key that seals the cluster's backups in the repository; `None` before the first setup.
     pub backup_key: Option<Sensitive>,
-    /// True from the creation of that key until a client confirms that it has saved a copy.
+    /// True from each change of that key, the address or the backup secret until a client confirms that it has
+    /// written a recovery file.
     pub backup_key_needs_export: bool,
+    /// The stacks that get no default backups until their next deploy, because the cluster had them and a repository
+    /// before it had such defaults. The empty name stands for what belongs to no stack.
+    pub stacks_without_defaults: Vec<String>,
     /// The random id under which this cluster owns a backup repository; empty before the first setup.
     /// Each restore draws another one.
     pub repository_owner: String,

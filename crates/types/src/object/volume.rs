@@ -117,6 +117,13 @@ impl Volume {
         Position { volume: self.id, generation: self.generation, time }
     }
 
+    /// The mark of its current copy, as last reported.
+    #[must_use]
+    pub const fn mark(&self) -> Option<CopyMark> {
+        let CurrentCopy::Recorded { id, revision } = self.copy else { return None };
+        Some(CopyMark { volume: self.id, generation: self.generation, id, revision })
+    }
+
     /// The copy that a task must find on its node; `None` for the scope `per-node`.
     #[must_use]
     pub fn required_copy(&self) -> Option<RequiredCopy> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::old_copy::OldCopy;
 use super::spare_copy::SpareCopies;
+use super::volume::CopyMark;
 use super::volume_restore::Restore;
 use crate::fault::{OperationFault, OperationWarning};
 use crate::history::StackRevision;
@@ -257,6 +258,8 @@ pub struct Operation {
     pub group: u32,
     /// In a backup or a restore point: the release that the data belongs to.
     pub data_revision: Option<StackRevision>,
+    /// In a backup: as [`BackupRecord::at_rest`].
+    pub at_rest: Option<CopyMark>,
     /// Its step.
     pub phase: OperationPhase,
     /// The node with the other copy. For a backup and a check, the node of the volume.
@@ -287,6 +290,14 @@ pub struct Operation {
     pub stopping_since: Option<ClusterTime>,
     /// The last report of the node, for the whole group.
     pub progress: OperationProgress,
+}
+
+impl Operation {
+    /// Whether the leader has started it only to save or check data, so that any change of the volume may end it.
+    #[must_use]
+    pub const fn is_routine(&self) -> bool {
+        self.is_scheduled && self.kind.writes_repository()
+    }
 }
 
 /// How far a node has come.
@@ -332,6 +343,9 @@ pub struct BackupRecord {
     pub is_partial: bool,
     /// The release that the data belongs to; `None` if the stack had no recorded deployment.
     pub revision: Option<StackRevision>,
+    /// The mark of the copy, if no task used it when the backup began. While the copy has this mark, the backup has
+    /// all of its writes.
+    pub at_rest: Option<CopyMark>,
 }
 
 impl BackupRecord {

@@ -52,7 +52,7 @@ pub(super) fn table(scene: &Scene<'_>, volumes: &[&ClusterVolume]) -> Html {
                     (standby(scene.cluster, volume).unwrap_or_else(|| html! { span.dim { "none" } }))
                 }
                 td data-label="last backup" { (last_backup(volume)) }
-                td data-label="next backup" { (next_backup(volume, scene.now)) }
+                td data-label="next backup" { (next_backup(listed, scene.now)) }
                 td.end { (actions::buttons(scene.visitor, Target::Volume(listed))) }
             }
         }
@@ -114,8 +114,8 @@ fn last_backup(volume: &Volume) -> Html {
     }
 }
 
-fn next_backup(volume: &Volume, now: Timestamp) -> Html {
-    let schedule = volume.policy().schedule.as_ref().and_then(|it| it.times());
+fn next_backup(listed: &ClusterVolume, now: Timestamp) -> Html {
+    let schedule = listed.backup_schedule.as_ref().and_then(|it| it.times());
     schedule
         .and_then(|it| it.next(now))
         .map_or_else(|| html! { span.dim { "not scheduled" } }, time)
@@ -148,9 +148,9 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (fact("Services", services(listed)))
             (fact("History", history(listed)))
             (fact("Last backup", last_backup(volume)))
-            (fact("Next backup", next_backup(volume, scene.now)))
+            (fact("Next backup", next_backup(listed, scene.now)))
             (fact("Verification", verification(cluster, &[listed]).unwrap_or_default()))
-            (fact("Schedule", label(BACKUP_SCHEDULE_LABEL)))
+            (fact("Schedule", listed.backup_schedule.as_ref().map_or_else(|| label(BACKUP_SCHEDULE_LABEL), |it| it.line.clone())))
             (fact("Retention", label(BACKUP_KEEP_LABEL)))
             (fact("Pool", listed.pool(&cluster.nodes).map(pool_use).unwrap_or_default()))
             (fact("Standby copy", standby(cluster, volume).unwrap_or_default()))
@@ -188,7 +188,7 @@ fn progress(listed: &ClusterVolume) -> Html {
 fn backups(scene: &Scene<'_>, listed: &ClusterVolume) -> Html {
     match &scene.readings.snapshots {
         _ if listed.volume.activity.last_backup.is_none() => {
-            let advice = html! { "The label " code { (BACKUP_SCHEDULE_LABEL) } " schedules them." };
+            let advice = html! { "They are nightly once the cluster has a repository. The label " code { (BACKUP_SCHEDULE_LABEL) } " changes that." };
             empty("No backups yet", advice)
         }
         _ if scene.visitor.rights.role == Role::Viewer => {

@@ -152,6 +152,7 @@ impl Cluster {
             acme_account: None,
             backup_key: None,
             backup_key_needs_export: false,
+            stacks_without_defaults: Vec::new(),
             repository_owner: String::new(),
             repository: Default::default(),
             removed_nodes: Vec::new(),

@@ -11,11 +11,12 @@ use swarm_storage::volumes::StagingDir;
 use swarm_types::fault::{CopyFault, JobFault, OperationWarning, Output};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::ellipsis;
-use swarm_types::volume_policy::{Retention, VolumePolicy};
+use swarm_types::volume_policy::{MAX_UNASKED_BYTES, Retention, VolumePolicy};
 use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
 use super::barrier::{self, Taken};
 use super::job::{Job, policy};
+use super::redis;
 use crate::volumes::CopyFailure;
 use crate::volumes::local_snapshot::LocalSnapshot;
 
@@ -30,8 +31,15 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let repositories = repositories(job)?;
     let sources = job.sources().await?;
     let policies: Vec<VolumePolicy> = job.spec.volumes.iter().map(policy).collect();
-    for (volume, policy) in job.spec.volumes.iter().zip(&policies) {
-        run_command(job, volume, policy).await?;
+    for (volume, source) in job.spec.volumes.iter().zip(&sources) {
+        check_size(job, volume, &source.mountpoint).await?;
+    }
+    let mut unsaved = Vec::new();
+    for (volume, source) in job.spec.volumes.iter().zip(&sources) {
+        match &volume.policy().before {
+            Some(command) => run_command(job, volume, command).await?,
+            None => unsaved.extend(redis::save(job, volume.name(), &source.mountpoint).await),
+        }
     }
     let staging = job.staging_dir().await?;
     let whole = sources.iter().zip(&policies).filter(|(_, policy)| policy.path.is_none());
@@ -43,6 +51,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         repository.open().await?;
     }
     let Taken { mut snapshot, span, mut result } = barrier::take(job, &whole, &staging).await?;
+    result.warnings.append(&mut unsaved);
     let mut folders = Vec::new();
     for source in sources {
         // A dump needs no freeze, unless its volume has a log outside the pool.
@@ -214,12 +223,22 @@ pub(super) async fn expire(job: &Job) -> Result<PhaseResult, CopyFailure> {
     Ok(result)
 }
 
-/// Runs the command of `swarm.backup.before`, if the volume has one.
-async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Result<(), CopyFailure> {
-    let Some(command) = &policy.before else { return Ok(()) };
+/// Refuses the first backup of much data that nobody has asked for. Holes count, because restic reads them.
+async fn check_size(job: &Job, volume: &Volume, files: &Path) -> Result<(), CopyFailure> {
+    let is_unasked = job.operation.is_scheduled
+        && volume.activity.last_backup.is_none()
+        && job.group_policies(volume).iter().all(|it| it.schedule.is_none());
+    if is_unasked && swarm_storage::transfer::apparent_bytes(files).await? > MAX_UNASKED_BYTES {
+        return Err(JobFault::TooLargeUnasked { volume: volume.name().to_owned() }.into());
+    }
+    Ok(())
+}
+
+/// Runs the command of `swarm.backup.before`.
+async fn run_command(job: &Job, volume: &Volume, command: &str) -> Result<(), CopyFailure> {
     let tasks: Vec<Task> =
         job.node.tasks.subscribe().borrow().values().map(|it| it.task.clone()).collect();
-    let task = command_task(&tasks, volume.name(), policy)?;
+    let task = command_task(&tasks, volume.name(), volume.policy())?;
     let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
     let config = ExecConfig { args, ..ExecConfig::default() };
     let probe = job.runtime().probe(task.as_str(), &config, COMMAND_TIMEOUT).await?;

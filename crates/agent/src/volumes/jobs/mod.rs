@@ -18,6 +18,7 @@ mod live_copy;
 mod moves;
 mod periodic;
 mod receiver;
+mod redis;
 mod restore;
 mod restore_point;
 mod run;

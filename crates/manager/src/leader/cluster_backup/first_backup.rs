@@ -5,8 +5,6 @@
 //! done only after that one. The same applies to its first backup after a change of a service, because the
 //! restored files refuse an older image.
 
-use std::time::Duration;
-
 use swarm_state::Snapshot;
 use swarm_types::fault::OperationWarning;
 use swarm_types::object::cluster::ClusterBackupStatus;
@@ -15,9 +13,6 @@ use swarm_types::{ClusterTime, NodeId, OperationId, Volume};
 use tonic::Status;
 
 use super::schedule;
-
-/// Age at which a volume's backup stops waiting for the upload of images.
-const IMAGES_DEADLINE: Duration = Duration::from_secs(30 * 60);
 
 /// Whether the catalog in the repository has a volume.
 #[derive(PartialEq, Eq, Debug)]
@@ -61,33 +56,19 @@ pub(super) fn waiting_since(state: &Snapshot, status: &ClusterBackupStatus) -> O
 ///
 /// # Errors
 ///
-/// `UNAVAILABLE` until the backup of the cluster and its images has ended, for the images at most
-/// until `IMAGES_DEADLINE`. The node reports again.
+/// `UNAVAILABLE` until the backup of the cluster's state has ended. The node reports again. The images follow on their
+/// own, and may take long.
 pub(crate) fn confirm(
     state: &Snapshot,
     node: NodeId,
     id: OperationId,
     result: &mut PhaseResult,
-    now: ClusterTime,
 ) -> Result<(), Status> {
-    let volumes = || {
-        state
-            .volumes_concerning(node)
-            .filter(move |it| running_backup(it).is_some_and(|it| it.id == id))
-    };
+    let mut volumes = state
+        .volumes_concerning(node)
+        .filter(|it| running_backup(it).is_some_and(|it| it.id == id));
     let status = state.backup_status();
-    let images_follow = status.last.is_some() && schedule::current_images(&status).is_none();
-    if images_follow
-        && volumes().any(|it| !it.images.is_empty())
-        && schedule::next_job(state).is_some()
-    {
-        let mut backups = volumes().filter_map(|it| running_backup(it));
-        if backups.all(|it| now.since(it.started_at) < IMAGES_DEADLINE) {
-            return Err(Status::unavailable("the backup of the images has not finished"));
-        }
-        result.warnings.push(OperationWarning::ImageNotSavedYet);
-    }
-    let Some(operation) = volumes().find_map(|it| of(state, it)) else {
+    let Some(operation) = volumes.find_map(|it| of(state, it)) else {
         return Ok(());
     };
     match listing(&status, operation.started_at) {

@@ -196,6 +196,7 @@ impl<'a> Candidate<'a, '_> {
         let members: Vec<&Self> = all
             .iter()
             .filter(|other| group.contains(other.name) && other.is_restorable())
+            .filter(|other| other.record.is_none_or(|it| !it.volume.policy().is_backup_off))
             .collect();
         // A backup that was tried again may have several snapshots, of which only the later ones are abandoned.
         let is_usable = |it: &&BackupSnapshot| it.path.is_none() && !self.has_abandoned(it);
@@ -218,7 +219,10 @@ impl<'a> Candidate<'a, '_> {
                 // One task mounts both volumes if they belong to the same slot of a common service.
                 let shares_task = record.volume.slot == member.volume.slot
                     && record.services.iter().any(|it| member.services.contains(it));
-                if shares_task && member.volume.is_saved_with(record.volume) && names.insert(other.name) {
+                if shares_task
+                    && member.volume.is_saved_with(record.volume)
+                    && names.insert(other.name)
+                {
                     unvisited.push(record);
                 }
             }

@@ -145,7 +145,7 @@ fn why_last_copy(view: &Snapshot, node: &Node, copy: &ReportedVolume) -> Option<
 /// The refusal for a copy that a running operation writes or reads.
 fn busy_reason(view: &Snapshot, node: &Node, copy: &ReportedVolume) -> Option<String> {
     let uses_copy = |volume: &&Arc<Volume>| {
-        volume.operations().any(|operation| {
+        volume.operations().filter(|it| !it.is_routine()).any(|operation| {
             let is_new_copy = operation.node == node.id && operation.copy == copy.name;
             is_new_copy || volume.is_current_copy(node.id, &copy.name, copy.mark)
         })

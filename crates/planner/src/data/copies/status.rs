@@ -8,6 +8,7 @@ use swarm_types::fault::{FailoverFault, ProtectionFault, VolumeFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::schedule::ScheduleSpec;
 use swarm_types::spec::node::Availability;
 use swarm_types::timeline::Lineage;
 use swarm_types::{Node, NodeId, Service, Volume};
@@ -18,7 +19,7 @@ use crate::data::operations::failover::conditions::is_pending;
 use crate::data::placement::folders::check_move;
 use crate::data::placement::group::VolumeGroup;
 use crate::data::placement::locate::{adoption, is_readable, locate, rejoined_holder, ways_out};
-use crate::data::policy::backup_hook;
+use crate::data::policy::{backup_hook, backups};
 use crate::facts::constraint;
 use crate::facts::mounts::users_of;
 use crate::facts::node_names::{activation, hostname};
@@ -91,6 +92,12 @@ pub struct VolumeStatus {
     pub unconverted: Vec<Volume>,
     /// Its backups need a task, and wait because the stack is stopped.
     pub is_backup_suspended: bool,
+    /// When it is saved: by its label, that of its group, or the default.
+    pub backup_schedule: Option<ScheduleSpec>,
+    /// That schedule is not only its group's.
+    pub has_own_schedule: bool,
+    /// No service mounts it any more, and a scheduled backup has yet to save its last writes.
+    pub needs_last_backup: bool,
 }
 
 impl VolumeStatus {
@@ -195,7 +202,11 @@ fn status_of(view: &Snapshot, volume: &Arc<Volume>) -> VolumeStatus {
     } else {
         Vec::new()
     };
+    let has_own_schedule = backups::own_schedule(view, volume).is_some();
     VolumeStatus {
+        backup_schedule: backups::schedule(view, volume),
+        has_own_schedule,
+        needs_last_backup: has_own_schedule && backups::needs_last_backup(view, volume),
         volume: Arc::clone(volume),
         state,
         node: found.map(|node| node.id).or_else(|| view.volume_node(volume)),

@@ -17,6 +17,7 @@ use swarm_types::{ClusterTime, NodeId, Volume, VolumeId};
 
 use super::running::{Running, Step, VolumeDecision};
 use super::start::{Checked, OperationRequest};
+use crate::data::policy::backups;
 use crate::data::policy::history::stack_revision;
 use crate::facts::node_names::node_name;
 
@@ -69,6 +70,9 @@ impl<'v> Point<'v> {
             let mut operation = request.operation(volume, node, now);
             operation.group = group;
             operation.data_revision = stack_revision(view, &volume.stack);
+            if request.kind == OperationKind::Backup {
+                operation.at_rest = backups::at_rest(view, volume);
+            }
             // Several nodes first wait for each other, so that they all freeze at the same time.
             if nodes.len() > 1 {
                 operation.nodes = nodes.iter().copied().collect();

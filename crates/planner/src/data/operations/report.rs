@@ -263,6 +263,7 @@ fn record(
                     position,
                     is_partial: volume.policy().path.is_some(),
                     revision: operation.data_revision,
+                    at_rest: operation.at_rest,
                 });
                 warn_if_alone(volume, &mut activity);
                 // Remember the retention under which this backup was saved, so that rolling back a label

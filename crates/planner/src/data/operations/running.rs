@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{CopyFault, OperationFault, OperationWarning};
+use swarm_types::fault::{CopyFault, JobFault, OperationFault, OperationWarning};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::spare_copy::SpareRole;
 use swarm_types::object::volume_operation::{
@@ -150,11 +150,20 @@ impl<'v> Running<'v> {
         let retries_alone =
             is_scheduled_backup && has_several_groups && fault != OperationFault::Cancelled;
         let slow_group = self.slow_group(&fault);
+        let too_large = match &fault {
+            OperationFault::Job(JobFault::TooLargeUnasked { volume }) => Some(volume),
+            _ => None,
+        };
         for (volume, operation) in &self.volumes {
+            // Without an outcome, the others are due again, and leave that one out.
+            if too_large.is_some_and(|name| name != volume.name()) {
+                decision.set(volume, VolumeActivity { operation: None, ..volume.activity.clone() });
+                continue;
+            }
             // `StackBackupFailed` makes the timer retry at once. A group that exceeded its pause limit keeps the plain
             // fault, because a retry would only freeze it in vain again.
             let was_too_slow = slow_group == Some(operation.group);
-            let fault = if retries_alone && !was_too_slow {
+            let fault = if retries_alone && !was_too_slow && too_large.is_none() {
                 OperationFault::StackBackupFailed { cause: Box::new(fault.clone()) }
             } else {
                 fault.clone()

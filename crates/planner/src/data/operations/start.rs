@@ -29,9 +29,9 @@ use crate::data::placement::folders::check_move;
 use crate::data::placement::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
 use crate::data::placement::locate::locate;
 use crate::data::placement::target::{Rank, check_target, not_ready, ready};
-use crate::data::policy::backup_hook;
 use crate::data::policy::creation::blank_volume;
 use crate::data::policy::history::stack_revision;
+use crate::data::policy::{backup_hook, backups};
 use crate::data::repository_refusal;
 use crate::data::writers::orphan::{orphan_needs_force, orphaned_writer};
 use crate::facts::mounts::{Mounter, users_of};
@@ -120,6 +120,7 @@ impl OperationRequest {
             failover_began_as: None,
             group: 0,
             data_revision: None,
+            at_rest: None,
             nodes: Vec::new(),
             reported: None,
             phase,
@@ -194,6 +195,11 @@ fn start_on_existing_volume(
         let operation = Operation {
             failover_began_as,
             data_revision: stack_revision(view, &member.stack),
+            at_rest: if request.kind == OperationKind::Backup {
+                backups::at_rest(view, member)
+            } else {
+                None
+            },
             restore: restore::part_in(view, request, member, node)?,
             ..runs_as.operation(member, node, now)
         };
@@ -411,12 +417,13 @@ fn takes_part(
 ) -> bool {
     use OperationKind::{Backup, Convert, Failover, Move, Restore, Standby};
     match request.kind {
-        Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
+        Move | Standby | Failover | OperationKind::Snapshot => true,
+        Backup => member.id == requested.id || !backups::is_left_out(member),
         Convert => group.to_convert(view).iter().any(|other| other.id == member.id),
         Restore if request.with_group => {
             // A backup of one folder cannot replace its volume.
-            let is_partial = !request.has_local_source() && member.policy().path.is_some();
-            member.id == requested.id || !is_partial
+            let lacks_backup = member.policy().path.is_some() || backups::is_left_out(member);
+            member.id == requested.id || request.has_local_source() || !lacks_backup
         }
         _ => member.id == requested.id,
     }

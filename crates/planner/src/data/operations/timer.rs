@@ -13,6 +13,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault, ProtectionFault};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{Operation, OperationKind, OperationOutcome};
+use swarm_types::schedule::Schedule;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 
@@ -25,7 +26,7 @@ use crate::data::copies::standby::{first_round_delayed_until, last_migration, ne
 use crate::data::copies::status::VolumeStatus;
 use crate::data::placement::group::VolumeGroup;
 use crate::data::placement::locate::is_readable;
-use crate::data::policy::backup_hook;
+use crate::data::policy::{backup_hook, backups};
 use crate::data::repository_refusal;
 use crate::facts::stack::newest;
 use crate::plan::builder::PlanBuilder;
@@ -44,6 +45,10 @@ const START_PERIOD: Duration = Duration::from_secs(300);
 const RELEASE_WAIT: Duration = Duration::from_secs(900);
 /// How long a fork that restores a stack's backups may delay the next one.
 const READER_WAIT: Duration = Duration::from_secs(1800);
+/// The age at which a volume without a schedule gets its first backup. A database has set itself up by then.
+const FIRST_BACKUP_AGE: Duration = Duration::from_secs(120);
+/// How long a volume has been left alone before its last backup. A `swarm up` often follows a `swarm down` at once.
+const REST_TIME: Duration = Duration::from_secs(30);
 /// Time until the next attempt while another volume of the group is busy.
 const BUSY_RETRY: Duration = Duration::from_secs(5);
 
@@ -129,9 +134,10 @@ fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 
 /// Whether the group has any use for an operation of that kind now.
 fn is_needed(view: &Snapshot, group: &VolumeGroup<'_>, kind: OperationKind) -> bool {
-    // Without a service the data does not change, and new backups would only expire old ones.
+    // Without a service the data does not change, and further backups would only expire old ones.
     if group.services.is_empty() {
-        return false;
+        return kind == OperationKind::Backup
+            && group.volumes.iter().any(|it| backups::needs_last_backup(view, it));
     }
     match kind {
         // A backup is suspended while its hook's service is stopped or starting again. This needs no timer: a
@@ -295,7 +301,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     use OperationKind::{Backup, Check, Standby};
     let policy = policy(volume);
     let all = [
-        (Backup, next_backup_at(builder, volume, &policy)),
+        (Backup, next_backup_at(builder, volume)),
         (Check, check_due_at(volume)),
         (Standby, policy.standby.and_then(|interval| round_due_at(builder, volume, interval))),
     ];
@@ -303,15 +309,21 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
 }
 
 /// When the next backup is due: by the schedule, or as the retry of a failed one. `None` without a schedule.
-fn next_backup_at(
-    builder: &PlanBuilder<'_>,
-    volume: &Volume,
-    policy: &VolumePolicy,
-) -> Option<ClusterTime> {
-    let schedule = policy.schedule.as_ref()?.times()?;
+fn next_backup_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime> {
+    let view = builder.view;
+    if volume.scope != VolumeScope::Single || !volume.copy.has_data() {
+        return None;
+    }
+    let schedule = backups::own_schedule(view, volume)?.times()?;
     let Some(failed) = failure(volume, OperationKind::Backup) else {
+        if backups::needs_last_backup(view, volume) {
+            return Some(volume.meta.updated_at.after(REST_TIME));
+        }
+        if volume.policy().schedule.is_none() && volume.activity.last_backup.is_none() {
+            return Some(volume.meta.created_at.after(FIRST_BACKUP_AGE));
+        }
         let clock = ClockReading { now: builder.now, ahead: builder.clock_ahead };
-        return backup_due_at(volume, clock).map(|at| builder.cluster_time(at));
+        return backup_due_at(volume, &schedule, clock).map(|at| builder.cluster_time(at));
     };
     // The backup of the whole stack has failed, so the group tries again alone.
     if matches!(failed.fault, Some(OperationFault::StackBackupFailed { .. })) {
@@ -401,10 +413,8 @@ fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
     })
 }
 
-/// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a
-/// schedule.
-fn backup_due_at(volume: &Volume, clock: ClockReading) -> Option<Timestamp> {
-    let schedule = policy(volume).schedule?.times()?;
+/// The first time of the schedule after the volume's last backup, by the wall clock.
+fn backup_due_at(volume: &Volume, schedule: &Schedule, clock: ClockReading) -> Option<Timestamp> {
     let wall = clock.wall();
     let created_at = volume.meta.wall_created_at();
     match volume.activity.last_backup.as_ref().map(|backup| backup.taken_at) {
@@ -418,12 +428,6 @@ fn backup_due_at(volume: &Volume, clock: ClockReading) -> Option<Timestamp> {
     }
 }
 
-/// How long ago the backup was due, if that is more than an hour.
-fn overdue_by(volume: &Volume, clock: ClockReading) -> Option<Duration> {
-    let late = clock.wall().since(backup_due_at(volume, clock)?);
-    (late > HOUR).then_some(late)
-}
-
 /// Whether a backup with a hook has begun within the last hour. It may have been suspended overnight with the
 /// hook's service, and is then late when it begins.
 fn is_catching_up(volume: &Volume, now: ClusterTime) -> bool {
@@ -435,16 +439,30 @@ fn is_catching_up(volume: &Volume, now: ClusterTime) -> bool {
 }
 
 impl VolumeStatus {
-    /// True for a `single` volume with data that a service mounts. Only such a volume gets scheduled
+    /// True for a `single` volume with data that a service mounts. Only such a volume gets regular
     /// backups and standby copies.
     fn is_used(&self) -> bool {
         let volume = &self.volume;
         volume.scope == VolumeScope::Single && volume.copy.has_data() && !self.services.is_empty()
     }
 
-    /// True if the volume is in use, and has no schedule of its own.
+    /// True if the volume is in use, and no backups save it although nobody has turned them off.
     pub(crate) fn lacks_schedule(&self) -> bool {
-        self.is_used() && policy(&self.volume).schedule.is_none()
+        self.is_used() && self.backup_schedule.is_none() && !self.volume.policy().is_backup_off
+    }
+
+    /// How long ago the backup was due, if that is more than an hour.
+    fn overdue_by(&self, clock: ClockReading) -> Option<Duration> {
+        let volume = &self.volume;
+        // The repository may have been set only now. And the volume whose label saves this one is overdue itself.
+        let is_due = volume.policy().schedule.is_some()
+            || self.has_own_schedule && volume.activity.last_backup.is_some();
+        if !is_due || !self.is_used() {
+            return None;
+        }
+        let schedule = self.backup_schedule.as_ref()?.times()?;
+        let late = clock.wall().since(backup_due_at(volume, &schedule, clock)?);
+        (late > HOUR).then_some(late)
     }
 
     /// [`Self::backup_faults`] and [`Self::standby_faults`].
@@ -453,11 +471,11 @@ impl VolumeStatus {
         [self.backup_faults(clock), self.standby_faults(clock.now)].concat()
     }
 
-    /// The failed and overdue backups of a volume in use.
+    /// The failed and overdue backups of a volume that is in use, or still awaits its last backup.
     #[must_use]
     pub fn backup_faults(&self, clock: ClockReading) -> Vec<ProtectionFault> {
         use OperationKind::{Backup, Check};
-        if !self.is_used() {
+        if !(self.is_used() || self.needs_last_backup) || backups::is_left_out(&self.volume) {
             return Vec::new();
         }
         let volume = &self.volume;
@@ -476,7 +494,7 @@ impl VolumeStatus {
         if self.is_backup_suspended || is_catching_up(volume, clock.now) {
             return faults;
         }
-        if let Some(late) = overdue_by(volume, clock) {
+        if let Some(late) = self.overdue_by(clock) {
             faults.push(ProtectionFault::BackupOverdue { volume: name(), late });
         }
         faults

@@ -17,7 +17,7 @@ use super::running::VolumeDecision;
 use super::start::{Checked, OperationRequest, check, end_other_operations};
 use crate::data::images::automatic::Ephemeral;
 use crate::data::placement::group::VolumeGroup;
-use crate::data::policy::backup_hook;
+use crate::data::policy::{backup_hook, backups};
 use crate::data::writers::{WHY_UNTRACKED, untracked_in};
 use crate::facts::mounts::users_of;
 
@@ -65,7 +65,8 @@ fn choose_volumes<'v>(
     let mut omitted = Vec::new();
     for volume in volumes_of(view, stack) {
         // It came along with another volume of its group.
-        if point.has(volume) {
+        // An admin has said that the others need no backup.
+        if point.has(volume) || volume.policy().is_backup_off {
             continue;
         }
         match omission(view, request, volume) {
@@ -138,9 +139,9 @@ pub(super) fn scheduled<'v>(
     if volume.stack.is_empty() || !may_join(view, volume) {
         return point;
     }
-    let schedule = &volume.policy().schedule;
+    let schedule = backups::own_schedule(view, volume);
     for other in view.volumes().filter(|it| it.stack == volume.stack) {
-        if other.policy().schedule != *schedule || point.has(other) {
+        if point.has(other) || backups::own_schedule(view, other) != schedule {
             continue;
         }
         // A group that can't be saved now is left out, so that it costs no other its backup.
@@ -156,15 +157,15 @@ pub(super) fn scheduled<'v>(
 /// Whether the volume's group may share a scheduled backup with the stack's other groups.
 fn may_join(view: &Snapshot, volume: &Volume) -> bool {
     let group = VolumeGroup::of(view, volume);
-    // Without a service, it gets no scheduled backups.
-    if group.services.is_empty() {
+    // Without a service, its data no longer changes.
+    if group.services.is_empty() && !backups::needs_last_backup(view, volume) {
         return false;
     }
     // Replicas with a volume each (members) are saved one after another, within their disruption budget.
     if group.services.iter().any(|(service, _)| service.spec.has_members()) {
         return false;
     }
-    group.volumes.iter().all(|volume| {
+    group.volumes.iter().filter(|it| !backups::is_left_out(it)).all(|volume| {
         let is_idle = volume.activity.operation.is_none();
         // After a failure, the group is saved separately.
         let has_failed = volume.activity.outcome(Backup).is_some_and(|last| last.fault.is_some());

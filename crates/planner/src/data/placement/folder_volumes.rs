@@ -21,6 +21,7 @@ use super::folders::{Home, check_move};
 use super::group::VolumeGroup;
 use super::locate::{is_readable, locate, reports_current_copy};
 use super::unusable;
+use crate::data::policy::backups;
 use crate::data::policy::creation::blank_volume;
 use crate::facts::mounts::users_of;
 use crate::facts::node_names::{hostname, node_name};
@@ -277,7 +278,8 @@ pub(super) fn obstacle(
 /// without it.
 fn awaits_cluster_restore(view: &Snapshot, volume: &Volume) -> bool {
     let node = volume.node.and_then(|id| view.node(&id));
-    let is_saved = volume.activity.last_backup.is_some() || volume.policy().schedule.is_some();
+    let is_saved =
+        volume.activity.last_backup.is_some() || backups::schedule(view, volume).is_some();
     is_saved && view.cluster().zip(node).is_some_and(|(cluster, node)| cluster.is_former_node(node))
 }
 

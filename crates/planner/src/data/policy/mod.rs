@@ -4,6 +4,7 @@
 //! override these [`labels`]. The other modules derive [`history`] and [`protection`] from them.
 
 pub(crate) mod backup_hook;
+pub(crate) mod backups;
 pub(crate) mod creation;
 pub(crate) mod declaration;
 pub(crate) mod folders;

@@ -27,7 +27,8 @@ pub(crate) enum Protection {
 impl Protection {
     /// What `old` has and `new` lacks. An option that only refines a dropped one isn't listed.
     pub(crate) fn dropped(old: &VolumePolicy, new: &VolumePolicy) -> Vec<Self> {
-        let drops_schedule = old.schedule.is_some() && new.schedule.is_none();
+        let drops_schedule = old.schedule.is_some() && new.schedule.is_none()
+            || new.is_backup_off && !old.is_backup_off;
         let drops_command = old.before.is_some() && new.before.is_none();
         let drops_failover = old.auto_failover.is_some() && new.auto_failover.is_none();
         let old_retention = old.retention.unwrap_or_default();

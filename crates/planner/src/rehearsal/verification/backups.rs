@@ -35,7 +35,7 @@ impl Verification<'_> {
                 }
                 Some(backup) => saved.push((name, backup)),
                 // A stack that passed without it would look safer than it is.
-                None if volume.policy().schedule.is_some() => {
+                None if self.schedules.contains_key(&volume.id) => {
                     return Err(NoBackups::Missing { volume: name.to_owned() });
                 }
                 None => {}

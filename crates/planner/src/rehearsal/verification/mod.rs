@@ -8,10 +8,12 @@ pub(crate) mod schedule;
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
-use swarm_types::Volume;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::rehearsal::{Rehearsal, Trigger};
+use swarm_types::schedule::ScheduleSpec;
+use swarm_types::{Volume, VolumeId};
 
+use crate::data::policy::backups::schedule as backup_schedule;
 use crate::facts::mounts::users_of;
 
 /// The backups of one stack, and what is known about them.
@@ -21,6 +23,8 @@ pub struct Verification<'v> {
     pub stack: &'v str,
     /// Its `single` volumes that a service mounts, sorted by name.
     volumes: Vec<&'v Volume>,
+    /// When each of them is saved, if it is.
+    schedules: BTreeMap<VolumeId, ScheduleSpec>,
     /// The latest rehearsal of these volumes' backups.
     pub rehearsal: Option<&'v Rehearsal>,
 }
@@ -34,7 +38,9 @@ impl<'v> Verification<'v> {
         });
         let rehearsal = view.rehearsal(stack, Trigger::Backup);
         let rehearsal = rehearsal.filter(|last| volumes.iter().any(|volume| last.verifies(volume)));
-        Self { stack, volumes, rehearsal }
+        let schedules =
+            volumes.iter().filter_map(|it| Some((it.id, backup_schedule(view, it)?))).collect();
+        Self { stack, volumes, schedules, rehearsal }
     }
 
     /// The verification of one stack, which may have no volumes.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::rehearsal::{Rehearsal, Verdict};
+use swarm_types::schedule::ScheduleSpec;
 use swarm_types::{ClockReading, Timestamp, Volume};
 
 use super::{Verification, verifications};
@@ -72,7 +73,10 @@ impl Verification<'_> {
             return true;
         }
         // With the same time for both, the backup comes first, and is the one that is verified.
-        let awaits_backup = self.volumes.iter().any(|volume| is_backup_imminent(volume, wall));
+        let awaits_backup = self
+            .volumes
+            .iter()
+            .any(|volume| is_backup_imminent(volume, self.schedules.get(&volume.id), wall));
         awaits_backup || self.is_repository_busy()
     }
 
@@ -91,8 +95,8 @@ fn made_no_fork(rehearsal: &Rehearsal) -> bool {
 }
 
 /// Whether a time of the volume's backup schedule has just passed, and its backup is still to come.
-fn is_backup_imminent(volume: &Volume, wall: Timestamp) -> bool {
-    let Some(schedule) = volume.policy().schedule.as_ref().and_then(|spec| spec.times()) else {
+fn is_backup_imminent(volume: &Volume, schedule: Option<&ScheduleSpec>, wall: Timestamp) -> bool {
+    let Some(schedule) = schedule.and_then(|spec| spec.times()) else {
         return false;
     };
     let Some(due) = schedule.next(wall.before(BACKUP_HEAD_START)) else { return false };

@@ -218,6 +218,7 @@ fn first_retention_label_drops_nothing_unless_the_volume_has_a_backup() {
                 snapshot,
                 taken_at: Timestamp(1),
                 is_partial: false,
+                at_rest: None,
                 revision: None,
             });
             rig.world.change(Change::SetVolumeActivity(id, Box::new(activity)));

@@ -8,6 +8,7 @@ mod busy_rounds;
 mod causes;
 mod conversions;
 mod copies;
+mod default_backups;
 mod expected;
 mod failovers;
 mod folders;

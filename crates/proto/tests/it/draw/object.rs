@@ -51,7 +51,7 @@ fields! {
         internal_root, acme_account, is_drill, former_unmanaged_volumes, restored, backup_requests,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, repository_owner, repository,
-        backup_key_needs_export, removed_nodes
+        backup_key_needs_export, stacks_without_defaults, removed_nodes
     }
     Alert { id, name, kind, faults_only, url, delivery, sent }
     Delivery { since, error }
@@ -181,13 +181,13 @@ fields! {
     Operation {
         id, kind, phase, node, copy, restore, snapshot, new_volume, is_scheduled, force, started_at,
         stopping_since, progress, failover_began_as, by_deployer, nodes, reported,
-        group, data_revision
+        group, data_revision, at_rest
     }
     PhaseResult { phase, pauses, age, snapshots, positions, warnings }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
     Position { volume, generation, time }
-    BackupRecord { snapshot, taken_at, position, is_partial, revision }
+    BackupRecord { snapshot, taken_at, position, is_partial, revision, at_rest }
     StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead, position }
     OldCopy {
         generation, name, left_at, reason, lost_writes, replaced_by, cause, revision, rewound_to, continued_from

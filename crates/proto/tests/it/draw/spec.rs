@@ -48,7 +48,7 @@ fields! {
     ForwardAuth { service, path, headers }
     OwnCertificate { chain, key }
     ScheduleSpec { line, zone, overlap }
-    VolumePolicy { schedule, verify, retention, before, service, path, history, standby, auto_failover, max_pause, rate_limit, is_shared, log }
+    VolumePolicy { schedule, is_backup_off, verify, retention, before, service, path, history, standby, auto_failover, max_pause, rate_limit, is_shared, log }
     Retention { within, last, hourly, daily, weekly, monthly, yearly }
     Driver { name, options }
     ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on }

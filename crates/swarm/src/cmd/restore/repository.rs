@@ -1,7 +1,6 @@
 //! Reads the swarm's backup from the backup repository.
 
 use std::fs::File;
-use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
@@ -25,9 +24,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn open(address: &str, env_file: &Path) -> anyhow::Result<Self> {
-        let content = std::fs::read(env_file).map(Sensitive::new);
-        let env_file = content.with_context(|| format!("read {}", env_file.display()))?;
+    pub(super) fn open(address: &str, env_file: Sensitive) -> anyhow::Result<Self> {
         let root = Root::parse(address, env_file.expose())?;
         Ok(Self { address: address.to_owned(), env_file, root })
     }

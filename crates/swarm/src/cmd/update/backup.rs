@@ -1,11 +1,15 @@
 //! `swarm update --backup-repository ADDRESS --backup-secret SECRET`
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use swarm_client::Client;
+use futures::future::join_all;
+use swarm_client::{Client, ClusterVolume, Consistency, Sizes};
 use swarm_types::fault::Fault;
 use swarm_types::spec::cluster::BackupConfig;
+use swarm_types::text::decimal_size;
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, MAX_UNASKED_BYTES, nightly};
 
 use crate::output::Printer;
 
@@ -60,16 +64,20 @@ pub(crate) async fn take_over(client: &Client, out: &mut Printer) -> anyhow::Res
     Ok(())
 }
 
-/// Says what a restore needs, and waits for the first backup with the new settings.
+/// Says what a restore needs and what will be saved, and waits for the first backup with the new settings.
 pub(super) async fn report_setup(
     config: &BackupConfig,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    out.line("\nA restore needs three things. Keep them outside the cluster:\n")?;
-    out.line(format_args!("    the address     {}", config.repository))?;
-    out.line(format_args!("    the env file    the content of secret {}", config.secret))?;
-    out.line("    the backup key  save it now: swarm backup-key backup.key\n")?;
+    out.line(format_args!(
+        "\nA restore from {} needs the recovery file. Write it now, and keep it outside the cluster:\n",
+        config.repository
+    ))?;
+    out.line("    swarm backup-key backup.key\n")?;
+    for line in out.during("measuring the volumes", saved_data(client)).await? {
+        out.line(line)?;
+    }
     let saved = out
         .during("saving the cluster", tokio::time::timeout(BACKUP_TIMEOUT, first_backup(client)))
         .await;
@@ -79,6 +87,39 @@ pub(super) async fn report_setup(
     out.line(format_args!("Saved the cluster as snapshot {snapshot:.8}."))?;
     crate::cmd::backup::repository::wait_for_images(client, out).await;
     Ok(())
+}
+
+/// A line for each volume with data: its size, and when it is saved.
+async fn saved_data(client: &Client) -> anyhow::Result<Vec<String>> {
+    let mut volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
+    volumes.retain(|it| it.volume.copy.has_data() && it.volume.annotations.fields.fork.is_none());
+    let nodes = BTreeSet::from_iter(volumes.iter().filter_map(|it| it.node));
+    // A node that doesn't answer only costs the sizes.
+    let measure =
+        async |node| (node, client.volumes_of(node, Sizes::Measure).await.unwrap_or_default());
+    let copies = BTreeMap::from_iter(join_all(nodes.into_iter().map(measure)).await);
+    let line = |listed: &ClusterVolume| {
+        let mut on_node = listed.node.iter().flat_map(|node| &copies[node]);
+        describe(listed, on_node.find(|it| it.name == listed.volume.name()).and_then(|it| it.size))
+    };
+    Ok(volumes.iter().map(line).collect())
+}
+
+fn describe(listed: &ClusterVolume, size: Option<u64>) -> String {
+    let volume = &listed.volume;
+    let is_unasked = volume.policy().schedule.is_none() && volume.activity.last_backup.is_none();
+    let when = match &listed.backup_schedule {
+        None if volume.policy().is_backup_off => "is not saved: its backups are off".to_owned(),
+        Some(schedule) if !is_unasked || *schedule != nightly() => {
+            format!("is saved at `{}`", schedule.line)
+        }
+        Some(_) if size.is_none_or(|it| it <= MAX_UNASKED_BYTES) => {
+            "is saved within minutes, and then each night".to_owned()
+        }
+        _ => format!("is not saved until it has the label {BACKUP_SCHEDULE_LABEL}"),
+    };
+    let size = size.map_or_else(|| "size unknown".to_owned(), decimal_size);
+    format!("Volume {} ({size}) {when}.", volume.name())
 }
 
 async fn first_backup(client: &Client) -> anyhow::Result<String> {

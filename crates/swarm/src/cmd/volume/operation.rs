@@ -12,6 +12,7 @@ use swarm_types::object::volume_operation::{Operation, OperationKind};
 use super::change::{find, holder, print};
 use super::report;
 use super::switch::{self, Until};
+use crate::cmd::backup::repository::wait_for_images;
 use crate::output::{Exit, Meter, Printer};
 
 /// Exit code after Ctrl-C, the same as for a program killed by SIGINT.
@@ -174,6 +175,13 @@ impl Wait {
         for warning in &ended.outcome.warnings {
             let what = report::subject(wanted);
             out.warn(format_args!("the {what} succeeded, but {}", warning.with_advice()));
+        }
+        // The restored files may need an image that only this cluster has. Only an admin sees that status.
+        if wanted.kind == OperationKind::Backup
+            && let Ok(cluster) = client.cluster().await
+            && cluster.backup.is_some_and(|it| !it.snapshot.is_empty() && it.images.is_none())
+        {
+            wait_for_images(client, out).await;
         }
         let usable = async {
             if wanted.kind == OperationKind::RestoreAs {

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use testbed::{Config, Layers, busybox};
 
 const ENV: &str = "RESTIC_PASSWORD=correct-horse\n";
-const SHOP: &str = r#"
+pub(crate) const SHOP: &str = r#"
 name: shop
 services:
   db:
@@ -29,13 +29,13 @@ volumes:
 "#;
 
 /// A project and a repository, which outlive a node.
-struct Project {
+pub(crate) struct Project {
     dir: TempDir,
-    node: Node,
+    pub(crate) node: Node,
 }
 
 impl Project {
-    fn new(compose: &str) -> Self {
+    pub(crate) fn new(compose: &str) -> Self {
         let project = Self { dir: tempfile::tempdir().unwrap(), node: Node::founded() };
         let cmd = ["busybox", "httpd", "-f", "-p", "5432"].map(String::from).to_vec();
         let web = Config { cmd, ..Config::default() };
@@ -53,31 +53,38 @@ impl Project {
         project
     }
 
+    /// Loses the host, and takes the project to another one.
+    pub(crate) fn on(self, host: fn() -> Node) -> Self {
+        let Self { dir, node } = self;
+        drop(node);
+        Self { dir, node: host() }
+    }
+
     fn repository(&self) -> String {
         format!("--backup-repository {}/repository", self.dir.path().display())
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join("shop").join(name)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::create_dir_all(self.path("")).unwrap();
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
         fs::write(self.path(name), text).unwrap();
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    fn swarm(&self, line: &str) -> Ran {
+    pub(crate) fn swarm(&self, line: &str) -> Ran {
         let mut command = self.node.command(&Vec::from_iter(line.split_whitespace()));
         Ran::new(line.to_owned(), &command.current_dir(self.path("")).output().unwrap())
     }
 
     /// The name of the volume of a folder, once the node has marked it.
-    fn volume(&self, folder: &str) -> String {
+    pub(crate) fn volume(&self, folder: &str) -> String {
         until(&format!("{folder} has a volume"), || {
             let listed = self.swarm("volume ls --format json");
             let rows = listed.objects();
@@ -88,13 +95,13 @@ impl Project {
         })
     }
 
-    fn store(&self, text: &str) {
+    pub(crate) fn store(&self, text: &str) {
         let _ = self.node.inside("shop_db.1", &format!("echo {text} >/var/lib/db/rows")).ok();
         let _ = self.node.inside("shop_web.1", &format!("echo {text} >/uploads/file")).ok();
     }
 
     #[track_caller]
-    fn has(&self, text: &str) {
+    pub(crate) fn has(&self, text: &str) {
         for (task, file) in [("shop_db.1", "/var/lib/db/rows"), ("shop_web.1", "/uploads/file")] {
             until(&format!("{task} has `{text}`"), || {
                 let read = self.node.inside(task, &format!("cat {file}"));
@@ -218,10 +225,8 @@ fn verified_folder_returns_to_its_path_after_all_hosts_are_lost() {
     let _ = shop.swarm("stack backup shop").ok();
     let _ = shop.swarm("stack backup --verify shop").ok();
     let _ = shop.swarm("backup").ok();
-    let Project { dir, node } = shop;
-    drop(node);
     // The user clones the project on the new host.
-    let shop = Project { dir, node: Node::start() };
+    let shop = shop.on(Node::start);
     fs::remove_dir_all(shop.path("pg")).unwrap();
     shop.write("pg/.gitkeep", "");
 
@@ -422,9 +427,7 @@ fn uploads_of_a_deployed_stack_take_their_service_labels_and_survive_the_loss_of
     let _ = shop.swarm("stack backup shop").ok();
     let _ = shop.swarm("service scale shop_web=1").ok();
     let _ = shop.swarm("backup").ok();
-    let Project { dir, node } = shop;
-    drop(node);
-    let shop = Project { dir, node: Node::start() };
+    let shop = shop.on(Node::start);
     for folder in ["pg", "uploads"] {
         fs::remove_dir_all(shop.path(folder)).unwrap();
         shop.write(&format!("{folder}/.gitkeep"), "");

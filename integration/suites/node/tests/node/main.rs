@@ -14,6 +14,7 @@ mod clock_steps;
 mod containers;
 mod crashes;
 mod damage;
+mod default_backups;
 mod digests;
 mod expired;
 mod figures;

@@ -45,6 +45,7 @@ impl Rig {
             snapshot: format!("{name}-backup"),
             taken_at: self.world.clock().wall(),
             is_partial: false,
+            at_rest: None,
             revision: None,
         };
         edit(&mut backup);
