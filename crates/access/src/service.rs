@@ -208,11 +208,11 @@ pub(crate) fn admin_settings(policy: &VolumePolicy) -> Vec<Setting<'_>> {
     hook.into_iter().chain(verify).chain(off).collect()
 }
 
-/// The [`admin_settings`] of a spec's mounts, each after its volume's name. Those for its automatic volumes come after
-/// its own name.
+/// The [`admin_settings`] of a spec's mounts, each after its volume's name. Those of the service come after a word
+/// that is no name.
 fn admin_settings_of_mounts(spec: &ServiceSpec) -> Vec<(&str, Setting<'_>)> {
     let own = admin_settings(&spec.annotations.fields.policy).into_iter();
-    let mut all = Vec::from_iter(own.map(|setting| (spec.annotations.name.as_str(), setting)));
+    let mut all = Vec::from_iter(own.map(|setting| ("(automatic)", setting)));
     for mount in spec.task.container().into_iter().flat_map(|it| &it.mounts) {
         let Some(options) = &mount.volume else { continue };
         for setting in admin_settings(&options.fields.policy) {

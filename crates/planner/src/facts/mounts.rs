@@ -12,7 +12,7 @@ use swarm_state::Snapshot;
 use swarm_template::Placeholders;
 use swarm_types::database::Server;
 use swarm_types::image_metadata::ImageMetadata;
-use swarm_types::labels::LabelFields;
+use swarm_types::labels::{Kind, LabelFields};
 use swarm_types::object::folder::HostFolder;
 pub(crate) use swarm_types::object::folder::is_socket;
 use swarm_types::object::volume::{
@@ -53,6 +53,13 @@ pub(crate) struct TrackedMount {
 }
 
 impl TrackedMount {
+    /// Carries a service's labels to the volume of its host folder, which no spec mounts.
+    pub(crate) fn of_folder(name: &str, labels: BTreeMap<String, String>) -> Self {
+        let Annotations { name, labels, fields } =
+            Annotations::of(Kind::Volume, name.to_owned(), labels);
+        Self { name, target: String::new(), is_anonymous: false, read_only: false, labels, fields }
+    }
+
     pub(crate) fn mount(&self) -> VolumeMount {
         VolumeMount { name: self.name.clone(), target: self.target.clone() }
     }
@@ -138,7 +145,7 @@ impl<'s> Mounter<'s> {
     }
 
     /// The volumes of its host folders: those on the node of its tie, and those that one of its tasks has. Under
-    /// Docker's rules, a service without a tie or a placed task has those of its stack.
+    /// Docker's rules, a service without a tie or a placed task has its stack's only volume for the path.
     pub(crate) fn folder_volumes<'v>(&self, view: &'v Snapshot) -> Vec<&'v Volume> {
         let stack = self.annotations.stack();
         let tie = view.folder_ties(stack).iter().find(|it| it.service == self.annotations.name);
@@ -148,15 +155,19 @@ impl<'s> Mounter<'s> {
             let mut wanted = view.tasks_of_service(&self.id).filter(|it| it.wanted());
             tie.is_none() && !self.has_compose_rules() && wanted.all(|it| it.node.is_none())
         };
-        let is_used = |volume: &&Volume| {
+        let is_used = |volume: &Volume| {
             let is_own = |task: &Arc<Task>| task.service() == Some(self.id) && task.wanted();
             volume.node.is_some() && nodes.contains(&volume.node)
                 || view.tasks_mounting(volume.name()).any(is_own)
-                || volume.stack == stack && is_between_tasks()
         };
-        let volumes =
-            HostFolder::all(self.task).flat_map(|it| view.folder_volumes(&it.path, stack));
-        volumes.filter(is_used).collect()
+        let mut volumes = Vec::new();
+        for folder in HostFolder::all(self.task) {
+            match &view.folder_volumes(&folder.path, stack)[..] {
+                [only] if only.stack == stack && is_between_tasks() => volumes.push(*only),
+                all => volumes.extend(all.iter().copied().filter(|it| is_used(it))),
+            }
+        }
+        volumes
     }
 
     /// Whether [`Self::in_slot`] or [`Self::folder_volumes`] has that volume.

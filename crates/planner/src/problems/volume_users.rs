@@ -184,15 +184,7 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
         )),
         None => Remedy::losing(Loss::VolumeData, action, "deletes its data"),
     };
-    let mut remedies = vec![Remedy::harmless(keep), remove];
-    if has_schedule {
-        // The command before a backup needs a running task.
-        let command = if volume.policy().before.is_some() { "export -o FILE" } else { "backup" };
-        remedies.push(Remedy::harmless(format!(
-            "to save any writes since its last backup, run `swarm volume {command} {name}`"
-        )));
-    }
-    let advice = Advice::of(remedies);
+    let advice = Advice::of([Remedy::harmless(keep), remove]);
     let key = format!("{}/unused_volume", key(volume));
     let kind = ProblemKind::UnusedVolume;
     Some(Problem { severity: Severity::Warning, advice, ..of_volume(volume, key, kind, &text, "") })

@@ -53,6 +53,8 @@ where
 fn service(spec: &mut ServiceSpec) {
     if has_no_fields(&spec.annotations, &spec.task) {
         labels::derive(spec);
+        // Volume labels on a service had no effect, and managers of 0.9.0 must agree on the state.
+        spec.annotations.fields.policy = Default::default();
     }
 }
 

@@ -23,7 +23,7 @@ impl Txn {
         let Some(old) = &self.tables.cluster else { return Ok(()) };
         let deploys = |stack: &str| {
             changes.iter().any(|change| match change {
-                Change::CreateDeployment(deployment) => deployment.stack == stack,
+                Change::CreateDeployment(deployment) => deployment.stack() == stack,
                 Change::CreateService(service) => service.spec.annotations.stack() == stack,
                 Change::UpdateService(_, spec) => spec.annotations.stack() == stack,
                 _ => false,

@@ -12,7 +12,7 @@ use crate::volume_policy::{BACKUP_PATH_LABEL, HISTORY_LABEL};
 faults! {
     /// What is wrong with a volume's backups, its history or its standby copy.
     ProtectionFault {
-        /// The last backup, repository check, cleanup, conversion or standby round failed `age` ago.
+        /// The last backup, repository check, conversion or standby round failed `age` ago.
         Failed "volume_operation_failed"
             { volume: String, operation: String, age: Duration, cause: Box<OperationFault> }
             => format!("the {operation} of volume {volume} failed {} ago", in_words(*age));

@@ -82,8 +82,10 @@ impl Job {
             OperationKind::Check => Box::pin(backup::check(self)),
             OperationKind::Expire => Box::pin(backup::expire(self)),
             OperationKind::Failover => Box::pin(self.prepare_failover()),
-            OperationKind::Import | OperationKind::Cleanup => {
-                Box::pin(ready(Err(CopyFailure::bug("a node has no job in this operation"))))
+            // One that was stored ends, and leaves its copy alone.
+            OperationKind::Cleanup => Box::pin(ready(Ok(PhaseResult::of(OperationPhase::Copying)))),
+            OperationKind::Import => {
+                Box::pin(ready(Err(CopyFailure::bug("a node has no job in an import"))))
             }
         }
     }

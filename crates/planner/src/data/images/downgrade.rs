@@ -18,6 +18,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Service, ServiceId, ServiceKind, Task, TaskState, Volume};
 
 use super::{may_have_opened_data, refused_task};
+use crate::data::copies::pool::is_emptied;
 use crate::data::policy::history::period;
 use crate::data::writers::{Data, written};
 use crate::facts::known_image::{has_data_path, known_image};
@@ -64,7 +65,7 @@ impl<'a> Downgrade<'a> {
         }
         for data in all {
             let volume = volume_of(view, wanted, &data);
-            if volume.is_some_and(|it| starts_empty(view, it)) {
+            if volume.is_some_and(|it| it.copy == CurrentCopy::Empty || is_emptied(view, it)) {
                 continue;
             }
             let record = volume.and_then(|it| last_record(view, it, name));
@@ -174,13 +175,6 @@ fn volume_of<'v>(view: &'v Snapshot, spec: &ServiceSpec, data: &Data) -> Option<
     let folder = HostFolder::of(mounts.find(|it| Data::untracked(it).as_ref() == Some(data))?)?;
     let volumes = Mounter::of_spec(ServiceId::MIN, spec).folder_volumes(view);
     volumes.into_iter().find(|it| it.holds(&folder.path, spec.annotations.stack()))
-}
-
-/// Whether a user has reset the volume, or has emptied its host folder.
-fn starts_empty(view: &Snapshot, volume: &Volume) -> bool {
-    let reported = volume.node.and_then(|id| view.node(&id)?.volume(volume.name()));
-    let folder = reported.and_then(|it| it.folder.as_ref());
-    volume.copy == CurrentCopy::Empty || folder.is_some_and(|it| it.emptied_under.is_some())
 }
 
 /// When a restore or an import last replaced the volume's files.

@@ -16,6 +16,7 @@ use super::running::Running;
 use crate::data::copies::standby::is_reported;
 use crate::data::placement::group::VolumeGroup;
 use crate::data::placement::locate::locate;
+use crate::data::policy::backups;
 use crate::facts::mounts::users_of;
 
 /// The jobs of a node. Their backup repositories are left empty for the caller to fill in.
@@ -110,6 +111,11 @@ fn for_job(view: &Snapshot, volume: &Volume, operation: &Operation) -> Volume {
     let mut volume = for_node(volume);
     // If the standby copy is gone, hide its record. The node could otherwise find no changes and send nothing.
     volume.activity.standby.take_if(|standby| !is_reported(view, standby));
+    if let Some(followed) = backups::followed(view, &volume) {
+        let retention =
+            followed.activity.retention(followed.policy().retention.unwrap_or_default());
+        volume.annotations.fields.policy.retention.get_or_insert(retention);
+    }
     // No task is left that could run the command.
     if operation.is_scheduled
         && operation.at_rest.is_some()

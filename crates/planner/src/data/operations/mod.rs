@@ -94,7 +94,6 @@ pub(crate) fn plan(
     let now = builder.now;
     let mut to_plan = ids.clone();
     to_plan.extend(affected_by(view, ids));
-    to_plan.extend(folders::affected_by(view, ids));
     // The objects that earlier decisions in this plan expect to be unchanged.
     let mut claimed = BTreeSet::new();
     let mut wakes = Vec::new();

@@ -162,8 +162,8 @@ pub(super) fn expire_source(view: &Snapshot, volume: &Volume, now: ClusterTime) 
     if now < expires_at && spare.moved().count() <= RETAINED_SOURCES {
         return Step::Wait(Some(expires_at));
     }
-    // Otherwise it is the fallback that a user may need now.
-    if !is_settled(view, volume) {
+    // Otherwise it is the fallback that a user may need now, also after a cluster restore.
+    if !is_settled(view, volume) || view.unreported_nodes().next().is_some() {
         return Step::Wait(None);
     }
     let mut activity = volume.activity.clone();

@@ -1,5 +1,6 @@
 //! Gives volumes to the host folders that a node has found, and keeps tasks off a folder that lacks its data.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,8 +22,8 @@ use super::folders::{Home, check_move};
 use super::group::VolumeGroup;
 use super::locate::{is_readable, locate, reports_current_copy};
 use super::unusable;
-use crate::data::policy::backups;
 use crate::data::policy::creation::blank_volume;
+use crate::data::policy::{backups, folders};
 use crate::facts::mounts::users_of;
 use crate::facts::node_names::{hostname, node_name};
 use crate::plan::bindings::use_of;
@@ -206,10 +207,13 @@ fn is_left(
     stack: &str,
     node: NodeId,
 ) -> bool {
-    let is_here = |spec| Home::of_spec(view, spec).is_some_and(|home| home.is(node));
+    let is_here = |user: &Service| match Home::of_spec(view, &user.spec) {
+        Some(home) => home.is(node),
+        None => view.tasks_mounting(volume.name()).all(|it| it.service() != Some(user.id)),
+    };
     volume.stack == stack
         && volume.folder.as_ref().is_some_and(|it| it.path == folder.path)
-        && users_of(view, volume.name(), volume.slot).into_iter().all(|it| is_here(&it.spec))
+        && users_of(view, volume.name(), volume.slot).into_iter().all(is_here)
 }
 
 fn new_volume(
@@ -227,10 +231,16 @@ fn new_volume(
         number += 1;
         name = format!("{first}.{number}");
     }
+    let writers = view.services_in(stack).map(|it| &it.spec).filter(|spec| {
+        HostFolder::all(&spec.task).any(|it| it.is_writable && it.path == found.folder.path)
+    });
+    let declared = BTreeMap::from_iter(writers.flat_map(|it| folders::labels(&it.annotations)));
     let stack = if is_own { stack } else { "" };
-    let labels = (!stack.is_empty()).then(|| (NAMESPACE_LABEL.to_owned(), stack.to_owned()));
-    let annotations = Annotations::of(Kind::Volume, name.clone(), labels.into_iter().collect());
+    let mut labels = declared.clone();
+    labels.extend((!stack.is_empty()).then(|| (NAMESPACE_LABEL.to_owned(), stack.to_owned())));
+    let annotations = Annotations::of(Kind::Volume, name.clone(), labels);
     Volume {
+        declared,
         folder: Some(found.folder.clone()),
         node: Some(node),
         copy: CurrentCopy::Adopted(name),

@@ -82,12 +82,16 @@ impl TaskVolumes {
         if self.mounts.is_empty() && !has_folders(template) {
             return None;
         }
-        let ran_on = view.tasks_in_slot(&service, slot).filter(|it| it.has_run()).last()?.node;
+        let last = view.tasks_in_slot(&service, slot).filter(|it| it.has_run()).last();
         let stack = template.service_annotations.stack();
+        // Other replicas may have files of their own at that path.
+        let is_own = |volume: &&Volume| match last {
+            Some(task) => task.mounts_volume(volume.name()),
+            None => slot <= 1 && volume.stack == stack,
+        };
         let written = HostFolder::all(&template.spec).filter(|it| it.is_writable);
-        let volumes = written.flat_map(|it| view.folder_volumes(&it.path, stack));
-        let nodes = Vec::from_iter(volumes.filter(|it| it.stack == stack).map(|it| it.node));
-        if nodes.contains(&ran_on) { ran_on } else { nodes.first().copied().unwrap_or(ran_on) }
+        let folder = written.flat_map(|it| view.folder_volumes(&it.path, stack)).find(is_own);
+        folder.and_then(|it| it.node).or_else(|| last?.node)
     }
 }
 

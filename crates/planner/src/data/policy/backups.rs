@@ -22,8 +22,21 @@ pub(crate) fn schedule(view: &Snapshot, volume: &Volume) -> Option<ScheduleSpec>
 
 /// When the volume starts a backup of its group.
 pub(crate) fn own_schedule(view: &Snapshot, volume: &Volume) -> Option<ScheduleSpec> {
-    let labeled = volume.policy().schedule.clone();
+    let labeled = followed(view, volume).unwrap_or(volume).policy().schedule.clone();
     labeled.or_else(|| has_default(view, volume).then(nightly))
+}
+
+/// The volume whose schedule and retention a host folder without a schedule takes: the first in its stack that has one.
+pub(crate) fn followed<'v>(view: &'v Snapshot, folder: &Volume) -> Option<&'v Volume> {
+    if folder.folder.is_none()
+        || folder.stack.is_empty()
+        || folder.policy().schedule.is_some()
+        || is_left_out(folder)
+    {
+        return None;
+    }
+    let mut volumes = view.volumes_with_prefix("").map(AsRef::as_ref);
+    volumes.find(|it| it.stack == folder.stack && it.policy().schedule.is_some())
 }
 
 fn has_default(view: &Snapshot, volume: &Volume) -> bool {
@@ -93,7 +106,8 @@ pub(crate) fn beginnings(view: &Snapshot, after: &Snapshot) -> Option<String> {
         return None;
     }
     let begins = |new: &&Volume| {
-        has_default(after, new) && view.volume(&new.id).is_some_and(|old| !has_default(view, old))
+        has_default(after, new)
+            && view.volume(&new.id).is_some_and(|old| schedule(view, old).is_none())
     };
     let volumes = after.volumes_with_prefix("").map(AsRef::as_ref).filter(begins);
     let names = Vec::from_iter(volumes.map(Volume::name)).join(", ");

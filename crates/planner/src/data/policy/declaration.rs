@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::labels::{Kind, check};
 use swarm_types::notice::Notice;
+use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, declared_labels};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{Change, ServiceId, Volume};
 
+use super::folders;
 use super::labels::check_scope;
 use crate::data::copies::removal::slots_in;
 use crate::data::images::automatic::is_automatic;
@@ -53,7 +55,9 @@ impl Declarer<'_> {
         old: Option<&ServiceSpec>,
         new: &ServiceSpec,
     ) -> Vec<Declaration<'v>> {
-        if !Mounter::of_spec(id, new).may_have_volumes(view) {
+        if !Mounter::of_spec(id, new).may_have_volumes(view)
+            && HostFolder::all(&new.task).next().is_none()
+        {
             return Vec::new();
         }
         view.volumes().filter_map(|volume| self.declaration(view, volume, id, old, new)).collect()
@@ -69,6 +73,11 @@ impl Declarer<'_> {
         new: &ServiceSpec,
     ) -> Option<Declaration<'v>> {
         let own_stack = new.annotations.stack();
+        // Another node may have a folder at the same path.
+        if volume.folder.is_some() && !Mounter::of_spec(id, new).has_volume(view, volume.name(), 1)
+        {
+            return None;
+        }
         let mounts = mounts_of(volume, id, new);
         let is_claimed = mounts.iter().any(|mount| claims(mount, own_stack))
             || claims_automatic(volume, view, id, new);
@@ -226,6 +235,10 @@ fn claims_automatic(volume: &Volume, view: &Snapshot, id: ServiceId, spec: &Serv
 
 /// The spec's mounts of the volume, in any of its [`slots`].
 pub(crate) fn mounts_of(volume: &Volume, id: ServiceId, spec: &ServiceSpec) -> Vec<TrackedMount> {
+    if volume.folder.is_some() {
+        let mount = || TrackedMount::of_folder(volume.name(), folders::labels(&spec.annotations));
+        return Vec::from_iter(folders::writes(spec, volume).then(mount));
+    }
     let mounter = Mounter::of_spec(id, spec);
     let mut mounts =
         Vec::from_iter(slots(volume).flat_map(|slot| mounter.mounts_of(volume.name(), slot)));

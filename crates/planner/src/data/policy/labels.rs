@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::ProtectionFault;
 use swarm_types::labels::{Kind, check};
 use swarm_types::notice::Notice;
-use swarm_types::object::folder::HostFolder;
+use swarm_types::object::folder::{HostFolder, is_socket};
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option, labels_for_volumes};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
@@ -146,9 +146,11 @@ pub(crate) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<
 
 /// A warning if the service has volume labels that none of its host folders and automatic volumes takes.
 pub(crate) fn idle_service_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Option<Notice> {
-    let has_folder = HostFolder::all(mounter.task).any(|it| it.is_writable);
+    let has_folder = !mounter.is_global
+        && HostFolder::all(mounter.task).any(|it| it.is_writable && !is_socket(&it.path));
+    let of_folders = if has_folder { folders::labels(mounter.annotations) } else { Labels::new() };
     let mut keys = labels_for_volumes(mounter.annotations).into_keys();
-    let key = keys.find(|key| !has_folder || !folders::takes_label(key))?;
+    let key = keys.find(|key| !of_folders.contains_key(key))?;
     if mounter.planned_in(view, 1).iter().any(|it| it.is_anonymous) {
         return None;
     }

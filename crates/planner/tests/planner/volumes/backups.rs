@@ -237,36 +237,22 @@ fn missed_backup_is_overdue_and_starts_when_the_volume_is_readable_again() {
 }
 
 #[test]
-fn volume_without_a_service_gets_no_scheduled_backup() {
+fn volume_without_a_service_gets_one_more_backup_which_runs_no_command() {
     let (mut rig, db) = scheduled();
+    rig.label("pg", BACKUP_BEFORE_LABEL, "dump").expect("it is valid");
     rig.world.change(Change::RemoveService(db));
+    rig.finish();
 
+    rig.wait(30 * SECOND);
+    let jobs = swarm_planner::volume_jobs(&rig.world.view(), rig.nodes[0]);
+    assert_eq!(Vec::from_iter(jobs[0].volumes.iter().map(|it| &it.policy().before)), [&None]);
+    rig.finish();
     rig.wait(WEEK);
 
     assert_eq!((rig.kind("pg"), rig.status("pg").faults(rig.world.clock())), (None, vec![]));
     rig.service("db", 0, &["pg"], |_| {});
     rig.run();
     assert_eq!(rig.kind("pg"), Some(Backup));
-}
-
-#[test]
-fn doctor_says_that_the_backups_of_an_unused_volume_have_ended() {
-    let (mut rig, db) = scheduled();
-    let unused = |rig: &Rig, volume: &str| {
-        let key = format!("volume/{volume}/unused_volume");
-        rig.world.problems().into_iter().find(|it| it.key == key).expect("nothing mounts it")
-    };
-
-    rig.world.change(Change::RemoveService(db));
-    rig.run();
-
-    assert_has(&unused(&rig, "pg").text, "gets no scheduled backups");
-    assert_has(&unused(&rig, "pg").advice, "`swarm volume backup pg`");
-    assert_eq!(unused(&rig, "wal").text, "volume wal is not mounted by any service");
-    rig.start(Backup, "pg", None, |_| {}).expect("the advice works");
-    rig.finish();
-    rig.label("pg", BACKUP_BEFORE_LABEL, "dump").expect("it is valid");
-    assert_has(&unused(&rig, "pg").advice, "`swarm volume export -o FILE pg`");
 }
 
 #[test]

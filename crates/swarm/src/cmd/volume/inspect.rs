@@ -88,6 +88,7 @@ fn with_status(
         "Operation": volume.operation().map(|it| operation(cluster, it, &volume.meta)),
         "StandbyRound": activity.standby_round.as_ref().map(|it| operation(cluster, it, &volume.meta)),
         "Outcomes": activity.outcomes.iter().map(|it| outcome(it, &volume.meta)).collect::<Vec<_>>(),
+        "BackupSchedule": tracked.backup_schedule.as_ref().map(|it| &it.line),
         "LastBackup": activity.last_backup.as_ref().map(|it| structure(object!({
             "Snapshot": it.snapshot,
             "TakenAt": json::time(it.taken_at),

@@ -25,7 +25,7 @@ services:
     volumes: [uploads:/uploads]
 volumes:
   uploads:
-    labels: {swarm.backup.schedule: 0 3 * * *, swarm.backup.keep: monthly=12}
+    labels: {swarm.backup.schedule: 15 4 * * *, swarm.backup.keep: monthly=12}
 "#;
 
 /// A project and a repository, which outlive a node.
@@ -169,7 +169,7 @@ fn story_folder_goes_back_with_its_stack_and_outlives_its_volume() {
     let shop = Project::new(SHOP);
     let _ = shop.swarm("up").ok();
     let volume = shop.volume("pg");
-    shop.shows(&format!("volume inspect {volume}"), "monthly=12");
+    shop.shows(&format!("volume inspect {volume}"), "15 4 * * *");
     shop.store("saved");
     let _ = shop.swarm("stack backup shop").ok();
     shop.store("mistake");
@@ -415,7 +415,9 @@ fn uploads_of_a_deployed_stack_take_their_service_labels_and_survive_the_loss_of
     let [_, uploads] = ["pg", "uploads"].map(|it| shop.volume(it));
     shop.shows(&format!("volume inspect {uploads}"), "weekly=9");
     let _ = shop.swarm("service update --label-add swarm.backup.keep=weekly=10 shop_web").ok();
+    let _ = shop.swarm("service rollback shop_web").ok();
     shop.shows(&format!("volume inspect {uploads}"), "weekly=10");
+    shop.shows(&format!("volume inspect {}", shop.volume("pg")), "0 4 * * *");
     shop.store("saved");
     let _ = shop.swarm("stack backup shop").ok();
     shop.store("mistake");
@@ -447,7 +449,7 @@ fn automatic_volume_follows_the_labels_of_its_service() {
         SHOP.replace("volumes: [./pg:/var/lib/db]", &format!("deploy: {{labels: {{{labels}}}}}"))
     };
     let shop = Project::new(&compose("swarm.backup.schedule: 0 4 * * *"));
-    let labels = "volume inspect --format {{.Labels}} shop_db.1.var-lib-db";
+    let labels = "volume inspect shop_db.1.var-lib-db";
     let _ = shop.swarm("up").ok();
     shop.shows(labels, "0 4 * * *");
 
@@ -458,7 +460,7 @@ fn automatic_volume_follows_the_labels_of_its_service() {
 
     shop.write("compose.yaml", &compose(""));
     let _ = shop.swarm("up --yes").ok();
-    assert!(!shop.swarm(labels).ok().contains("schedule"));
+    assert!(shop.swarm(labels).ok().contains("0 3 * * *"));
     let idle = shop.swarm("service update --label-add swarm.backup.keep=all shop_web");
     assert!(idle.stderr.contains("swarm.backup.keep of service shop_web has no effect"), "{idle}");
 }

@@ -99,6 +99,8 @@ impl Manager {
                 for volume in [old, new] {
                     let nodes =
                         volume.node.into_iter().chain(volume.operations().map(|it| it.node));
+                    let nodes = nodes.chain(volume.activity.standby.iter().map(|it| it.node));
+                    let nodes = nodes.chain(volume.activity.spare.iter().map(|it| it.node));
                     nodes.for_each(|node| self.mark_volumes(node));
                 }
             }
