@@ -60,7 +60,9 @@ jobs:
       matrix:
         part: [long, vm, judge]
     steps:
-      - *checkout
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+        # The suite last-release builds an earlier commit.
+        with: {persist-credentials: false, fetch-depth: 0}
       - *components
       - *micromamba
       - &download

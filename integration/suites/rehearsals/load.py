@@ -43,8 +43,8 @@ def exchange(stream, kind, body):
 class Load:
     """Inserts orders until it is stopped, and never repeats a request."""
 
-    def __init__(self, address):
-        self.address = address
+    def __init__(self, address, pause=PAUSE):
+        self.address, self.pause = address, pause
         self.acknowledged = []
         self.lost = []
         self.stopped = threading.Event()
@@ -52,7 +52,7 @@ class Load:
 
     def write(self):
         for number in itertools.count(1):
-            if self.stopped.wait(PAUSE):
+            if self.stopped.wait(self.pause):
                 return
             try:
                 query(self.address, f"insert into orders (number, email) values ({number}, 'a@example.com')")

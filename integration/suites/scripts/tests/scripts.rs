@@ -190,6 +190,12 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root and Git's history"]
+    fn last_release() {
+        exec("integration/suites/last-release/test", &[]);
+    }
+
+    #[test]
     #[ignore = "needs root"]
     fn libraries() {
         exec("integration/suites/docker/libraries/run", &[]);
