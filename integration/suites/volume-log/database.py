@@ -39,7 +39,7 @@ def require_rows(found, required, where):
 class Database(Stack):
     def __init__(self, cluster, workers, project, port):
         files = {"hba/conf": "local all all trust\nhost all all all trust\n"}
-        super().__init__(cluster, "postgres", {"compose": COMPOSE % port, "files": files})
+        super().__init__(cluster, "postgres", {"compose": COMPOSE % port, "files": files}, has_folder=False)
         self.workers, self.project, self.folder = workers, project, cluster.scratch / project
         (self.folder / "hba").mkdir(parents=True)
         # This history has a snapshot every 5 s. On a busy machine, the default pause would fail some.

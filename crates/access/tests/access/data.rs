@@ -145,6 +145,20 @@ fn only_an_admin_schedules_the_verification_of_backups() {
 }
 
 #[test]
+fn only_an_admin_turns_backups_off_or_gives_a_service_a_backup_command() {
+    let world = World::new();
+    let volume = world.0.volume_by_name("shop_own").unwrap().id;
+    for (key, value) in [(BACKUP_SCHEDULE_LABEL, "off"), (BACKUP_BEFORE_LABEL, "dump")] {
+        let labels = [(key.to_owned(), value.to_owned())];
+        let annotations = Annotations::of(Kind::Volume, String::new(), labels.clone().into());
+
+        assert_spec(&world, |it| it.annotations.labels.extend(labels.clone()), key, "service");
+        let change = Change::SetVolumeLabels(volume, annotations);
+        assert_verdict(world.write(&ann(), &[change]), key, "volume");
+    }
+}
+
+#[test]
 fn a_deployer_does_not_end_history_with_another_scope() {
     for (min_history, expected) in [(None, ""), (Some(Duration::from_secs(60)), "has history")] {
         let mut world = World::new();

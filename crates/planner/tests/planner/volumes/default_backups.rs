@@ -3,8 +3,9 @@
 use swarm_planner::{JobReport, volume_jobs};
 use swarm_types::fault::JobFault;
 use swarm_types::object::volume_operation::OperationKind::{Backup, Restore};
+use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::volume_policy::BACKUP_SCHEDULE_LABEL;
-use swarm_types::{Change, ServiceId};
+use swarm_types::{Change, Cluster, ServiceId};
 
 use super::Rig;
 use super::operations::{HOUR, SECOND, assert_has};
@@ -104,4 +105,26 @@ fn scheduled_backup_gives_way_to_the_removal_of_a_volume() {
     rig.wait(30 * SECOND);
     rig.finish();
     assert!(rig.activity("pg").last_backup.is_some());
+}
+
+#[test]
+fn service_from_before_the_upgrade_is_saved_from_its_next_update_on() {
+    let mut rig = Rig::new(1);
+    let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
+    let spec = ClusterSpec { backup, ..ClusterSpec::default() };
+    let old = Cluster { spec, level: 2, ..testkit::objects::cluster(rig.world.id()) };
+    rig.world.change(Change::CreateCluster(Box::new(old.clone())));
+    let (db, _) = rig.database();
+    rig.finish();
+
+    rig.world.change(Change::SetCluster(Box::new(Cluster { level: 3, ..old })));
+    rig.wait(48 * HOUR);
+    assert_eq!(rig.kind("pg"), None);
+    assert!(rig.lacks_backup("pg"));
+
+    let spec = rig.world.view().service(&db).expect("it exists").spec.clone();
+    let origin = Change::Origin(Box::default());
+    rig.world.change_all(vec![origin, Change::UpdateService(db, Box::new(spec))]);
+    rig.run();
+    assert_eq!(rig.kind("pg"), Some(Backup));
 }

@@ -147,3 +147,46 @@ fn story_stack_deploy_keeps_postgres_with_its_folder_and_moves_both() {
         assert!(data(node).join("starts").exists());
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn uploads_of_a_deployed_stack_move_with_their_volume_but_hold_no_task() {
+    let cluster = Cluster::up(2);
+    load(&cluster, 1, "exec sleep 100000");
+    let rig = Rig { folder: Folder::new(&cluster, "m1"), cluster };
+    let disk = rig.folder.path("disk");
+    fs::create_dir(&disk).unwrap();
+    for node in ["w1", "w2"] {
+        fs::create_dir_all(rig.folder.path(node).join("uploads")).unwrap();
+        let _ = rig.cluster.dev(&["kill", "--all", node]).ok();
+        rig.cluster.start_with_bind(node, &rig.folder.path(node), &disk);
+    }
+    let service = "image: 'postgres:1', entrypoint: [sleep, '100000'], stop_grace_period: 0s, \
+                   volumes: ['./disk/uploads:/uploads'], deploy: {placement: {constraints: [node.role==worker]}}";
+    rig.folder.write("stack.yaml", &format!("services: {{web: {{{service}}}}}"));
+    let deploy = "stack deploy --detach=false -c stack.yaml shop";
+    rig.run(deploy);
+    rig.shows("volume ls --quiet", "disk-uploads");
+    let listed = rig.swarm("volume ls --format {{.Name}}={{.Node}}");
+    let (volume, first) = listed
+        .ok()
+        .lines()
+        .find(|it| it.contains("disk-uploads"))
+        .unwrap()
+        .split_once('=')
+        .unwrap();
+    let second = other_worker(first);
+    fs::write(rig.folder.path(first).join("uploads/photo"), "mine").unwrap();
+
+    rig.run(&format!("volume move {volume} {second}"));
+    rig.shows("exec shop_web.1 cat /uploads/photo", "mine");
+    assert!(rig.cluster.tasks(first).is_empty());
+
+    rig.run("stack rm --detach=false shop");
+    rig.run(deploy);
+    assert!(rig.cluster.tasks(first).is_empty());
+
+    rig.run(&format!("node update --availability drain {second}"));
+    rig.shows("volume ls --format {{.Name}}={{.Node}}", &format!("{volume}={first}"));
+    assert_eq!(rig.cluster.tasks(first).len(), 1);
+}
