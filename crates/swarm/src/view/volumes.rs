@@ -101,6 +101,7 @@ pub(crate) mod tests {
         }
         let volume = volume(nodes[1].id);
         let pg = ClusterVolume {
+            backup_schedule: None,
             node: volume.node,
             volume,
             state: VolumeState::Ready,

@@ -298,6 +298,7 @@ fn pooled_cluster() -> Cluster {
     let mut volume = testkit::objects::volume(nodes[0].id);
     volume.activity.standby = Some(testkit::objects::standby(nodes[1].id));
     let listed = ClusterVolume {
+        backup_schedule: volume.policy().schedule.clone(),
         node: volume.node,
         volume,
         state: VolumeState::Ready,
