@@ -125,8 +125,9 @@ def back_up_and_restore(stack):
     is_incomplete = stack.has_anonymous_volume() and stack.service == "store"
     stack.cluster.swarm("stack", "backup", stack.project, codes=(3,) if is_incomplete else (0,))
     backups = [it for it in stack.snapshots() if it["Kind"] == "backup"]
-    require(len(backups) == 1, f"expected one backup, found {backups}")
-    restore(stack, backups[0])
+    # The first nightly backup may have come before.
+    require(1 <= len(backups) <= 2, f"expected one or two backups, found {backups}")
+    restore(stack, max(backups, key=lambda it: it["From"]))
 
 
 def enable_history(stack):

@@ -363,12 +363,13 @@ impl World {
 
     /// Creates the cluster with these settings.
     pub(crate) fn found_as(&mut self, spec: ClusterSpec) {
-        let cluster = Cluster {
-            spec,
-            address_pools: vec!["10.0.0.0/8".parse().expect("a subnet")],
-            ..objects::cluster(self.ids.draw())
-        };
+        let cluster = Cluster { spec, ..self.new_cluster() };
         self.change(Change::CreateCluster(Box::new(cluster)));
+    }
+
+    pub(crate) fn new_cluster(&mut self) -> Cluster {
+        let address_pools = vec!["10.0.0.0/8".parse().expect("a subnet")];
+        Cluster { address_pools, ..objects::cluster(self.ids.draw()) }
     }
 
     /// A service with that many replicas that has not been planned.

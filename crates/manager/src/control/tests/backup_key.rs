@@ -31,7 +31,7 @@ async fn each_new_key_is_a_problem_until_its_export_is_confirmed() {
     control.confirm_backup_key(world.request(), first.clone()).await.unwrap();
     assert!(!warns(&world));
     set_repository(&mut world, Some("/second")).await;
-    assert!(!warns(&world), "another repository has the same key");
+    assert!(warns(&world), "the recovery file has the former address");
 
     let second = control.rotate_backup_key(world.request()).await.unwrap().key;
     let refused = control.confirm_backup_key(world.request(), first).await.unwrap_err();

@@ -11,7 +11,10 @@ use super::Rig;
 use super::operations::{HOUR, SECOND, assert_has};
 
 fn unlabeled() -> (Rig, ServiceId) {
-    Rig::with_database(&["pg", "wal"])
+    let mut rig = Rig::with_repository_except(1, &[]);
+    let db = rig.service("db", 1, &["pg", "wal"], |_| {});
+    rig.finish();
+    (rig, db)
 }
 
 fn kinds(rig: &Rig) -> [bool; 2] {
@@ -112,7 +115,7 @@ fn service_from_before_the_upgrade_is_saved_from_its_next_update_on() {
     let mut rig = Rig::new(1);
     let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
     let spec = ClusterSpec { backup, ..ClusterSpec::default() };
-    let old = Cluster { spec, level: 2, ..testkit::objects::cluster(rig.world.id()) };
+    let old = Cluster { spec, level: 2, ..rig.world.new_cluster() };
     rig.world.change(Change::CreateCluster(Box::new(old.clone())));
     let (db, _) = rig.database();
     rig.finish();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use swarm_planner::{
     JobReport, OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
 };
+use swarm_types::Cluster;
 use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, StandbyCopy, VolumeActivity,
@@ -20,11 +21,19 @@ pub(super) const HOUR: Duration = Duration::from_secs(3600);
 pub(super) const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Rig {
+    /// Its stacks are from before the upgrade, so only labels start backups.
     pub(super) fn with_repository(count: usize) -> Self {
+        Self::with_repository_except(count, &["", "shop"])
+    }
+
+    /// All volumes get default backups, except those of these stacks.
+    pub(super) fn with_repository_except(count: usize, stacks: &[&str]) -> Self {
         let mut rig = Self::new(count);
         let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
         let spec = ClusterSpec { backup, task_history_limit: 2, ..ClusterSpec::default() };
-        rig.world.found_as(spec);
+        let stacks_without_defaults = stacks.iter().map(|it| (*it).to_owned()).collect();
+        let cluster = Cluster { spec, stacks_without_defaults, ..rig.world.new_cluster() };
+        rig.world.change(Change::CreateCluster(Box::new(cluster)));
         rig
     }
 

@@ -43,7 +43,7 @@ fn stack_gets_one_piece_of_advice_until_all_its_volumes_have_a_schedule() {
     assert_eq!(
         advice(&rig),
         "stack shop has unprotected data: volume files has no backup: run `swarm volume update \
-         --label-add swarm.backup.schedule='0 3 * * *' files`"
+         --label-add swarm.backup.schedule='0 3 * * *' files`, or set that label to off"
     );
     rig.label("files", BACKUP_SCHEDULE_LABEL, "@daily").expect("it is valid");
     assert_eq!(advice(&rig), "");

@@ -302,6 +302,7 @@ mod tests {
 
     use swarm_types::fault::{CopyFault, JobFault, OperationFault, ProtectionFault};
     use swarm_types::object::spare_copy::{SpareCopy, SpareRole};
+    use swarm_types::object::volume::CopyMark;
     use swarm_types::object::volume_operation::OperationKind;
     use testkit::objects::operation;
 
@@ -442,7 +443,7 @@ mod tests {
     fn standby_copies_are_not_stale() {
         let mut cluster = pooled_cluster();
         let node = cluster.nodes[2].id;
-        let mark = cluster.nodes[2].volumes[0].mark;
+        let mark = cluster.nodes[2].volumes[0].mark.map(|it| CopyMark { generation: 0, ..it });
         let role = SpareRole::Unused("pg.standby-a".to_owned());
         cluster.volumes[0].volume.activity.spare.add(SpareCopy::new(node, role));
 

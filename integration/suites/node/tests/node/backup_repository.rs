@@ -123,7 +123,7 @@ fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
         fs::rename(dir.path().join(from), dir.path().join(to)).unwrap();
         let _ = run(&node, &format!("update --task-history-limit {limit}")).ok();
         until("the backup counts only while it is there", || match run(&node, "doctor") {
-            ran if ran.stdout.contains("pg has no schedule") == is_saved
+            ran if run(&node, "volume inspect pg").stdout.contains("TakenAt") == is_saved
                 && ran.stdout.contains("not mounted") != is_saved =>
             {
                 Ok(())

@@ -83,7 +83,7 @@ fn story_recovery_file_alone_restores_a_lost_cluster() {
         "update --backup-repository {}",
         shop.path("../second").canonicalize().unwrap().display()
     ));
-    assert!(moved.ok().contains("shop_uploads (6B) is saved within minutes"), "{moved}");
+    assert!(moved.ok().contains("kB) is saved within minutes"), "{moved}");
     assert!(doctor_asks_for_a_recovery_file(&shop));
     let _ = shop.swarm("backup-key ../outdated").ok();
     shop.write("../env", &(shop.read("../env") + "RESTIC_COMPRESSION=max\n"));

@@ -23,12 +23,15 @@ fn with_uploads(app: &str) -> StackSpec {
     files
 }
 
-/// That stack, running in a cluster with a repository.
+/// That stack, running in a cluster with a repository. Only `s_data` is saved.
 fn with_repository() -> Rig {
     let mut rig = Rig::with_disk();
     let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
     rig.world.found_as(ClusterSpec { backup, ..ClusterSpec::default() });
     assert_eq!(rig.deploy(&with_uploads("app:1")), DeploymentState::Completed);
+    let off = [(BACKUP_SCHEDULE_LABEL.to_owned(), "off".to_owned())].into();
+    let decision = update_labels(&rig.world.view(), &rig.tracked("s_uploads"), &off, &[]);
+    rig.world.change_all(decision.expect("the label is valid").changes);
     rig
 }
 
@@ -147,7 +150,7 @@ fn verification_waits_for_a_backup_and_runs_its_revision() {
 #[test]
 fn dump_or_missing_backup_cannot_be_rehearsed() {
     let cases: [(fn(&mut Rig), _); 3] = [
-        (|_| {}, "no volume of stack s has a backup"),
+        (|_| {}, "volume s_data has a schedule, but no backup"),
         (|rig| rig.record_backup("s_data", |backup| backup.is_partial = true), "only a dump"),
         (
             |rig| {

@@ -77,8 +77,10 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.run("secret create backup-env backup.env");
     let values = [("ADDRESS", repository.to_str().unwrap()), ("SECRET", "backup-env")];
     let _ = rig.follow("doctor", "--backup-repository", &values).ok();
-    let _ = rig.follow("doctor", "* * *' wal", &[]).ok();
-    rig.run("volume update --label-rm swarm.backup.schedule wal");
+    assert!(!rig.swarm("doctor").stdout.contains("has no backup"));
+    // So rare that no backup starts by itself.
+    let rarely = "swarm.backup.schedule=0 3 29 2 *";
+    let _ = rig.folder.swarm(&["volume", "update", "--label-add", rarely, "wal"]).ok();
     rig.refuses("secret rm backup-env", "in use by the cluster's backups");
 
     rig.set_label("swarm.volume.max-pause=1ms");
