@@ -27,7 +27,11 @@ pub(super) fn of<'v>(state: &Snapshot, volume: &'v Volume) -> Option<&'v Operati
     let operation = running_backup(volume)?;
     let saved_at = state.backup_status().last.map(|it| it.taken_at);
     let mut writers = volume.images.iter().filter_map(|it| state.service_by_name(&it.writer));
+    // After a backup at rest, a restore must not bring back the services that were removed.
     let is_first = volume.activity.last_backup.is_none()
+        || operation.is_scheduled
+            && operation.at_rest.is_some()
+            && writers.clone().next().is_none()
         || writers.any(|it| saved_at.is_none_or(|at| at < it.meta.updated_at));
     is_first.then_some(operation)
 }

@@ -284,13 +284,18 @@ pub(super) fn obstacle(
     None
 }
 
-/// Whether `swarm restore` is about to bring the folder back. Even a task that is free to leave must not start
-/// without it.
+/// Whether the folder was on a host that a restored cluster has lost, and a backup can bring it back. Even a task that
+/// is free to leave must not start without it.
 fn awaits_cluster_restore(view: &Snapshot, volume: &Volume) -> bool {
-    let node = volume.node.and_then(|id| view.node(&id));
-    let is_saved =
-        volume.activity.last_backup.is_some() || backups::schedule(view, volume).is_some();
-    is_saved && view.cluster().zip(node).is_some_and(|(cluster, node)| cluster.is_former_node(node))
+    let Some((cluster, point)) = view.cluster().and_then(|it| Some((it, it.restored.as_ref()?)))
+    else {
+        return false;
+    };
+    let is_lost = match volume.node.and_then(|id| view.node(&id)) {
+        Some(node) => cluster.is_former_node(node),
+        None => volume.meta.spec_version <= point.index,
+    };
+    is_lost && (volume.activity.last_backup.is_some() || backups::schedule(view, volume).is_some())
 }
 
 /// The fault of a volume whose host the `successor` has replaced, while a backup could bring its data there. A

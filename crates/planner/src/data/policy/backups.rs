@@ -9,6 +9,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::schedule::ScheduleSpec;
 use swarm_types::volume_policy::{DEFAULTS_LEVEL, nightly};
 
+use crate::data::images::automatic::is_automatic;
 use crate::data::placement::group::VolumeGroup;
 use crate::facts::mounts::users_of;
 
@@ -26,7 +27,8 @@ pub(crate) fn own_schedule(view: &Snapshot, volume: &Volume) -> Option<ScheduleS
     labeled.or_else(|| has_default(view, volume).then(nightly))
 }
 
-/// The volume whose schedule and retention a host folder without a schedule takes: the first in its stack that has one.
+/// The volume whose schedule and retention a host folder without a schedule takes: the first named one in
+/// its stack that has one.
 pub(crate) fn followed<'v>(view: &'v Snapshot, folder: &Volume) -> Option<&'v Volume> {
     if folder.folder.is_none()
         || folder.stack.is_empty()
@@ -36,7 +38,12 @@ pub(crate) fn followed<'v>(view: &'v Snapshot, folder: &Volume) -> Option<&'v Vo
         return None;
     }
     let mut volumes = view.volumes_with_prefix("").map(AsRef::as_ref);
-    volumes.find(|it| it.stack == folder.stack && it.policy().schedule.is_some())
+    volumes.find(|it| {
+        it.stack == folder.stack
+            && it.folder.is_none()
+            && !is_automatic(it)
+            && it.policy().schedule.is_some()
+    })
 }
 
 fn has_default(view: &Snapshot, volume: &Volume) -> bool {

@@ -5,14 +5,13 @@ use std::time::Duration;
 use swarm_planner::{
     JobReport, OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
 };
-use swarm_types::Cluster;
 use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, StandbyCopy, VolumeActivity,
 };
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::volume_policy::STANDBY_LABEL;
-use swarm_types::{Group, ServiceId};
+use swarm_types::{Change, Cluster, Group, ServiceId};
 
 use super::Rig;
 

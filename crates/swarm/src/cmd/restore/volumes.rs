@@ -291,7 +291,8 @@ fn describe_survivor(name: &str, survivor: Survivor<'_>) -> String {
         ),
         Survivor::UnconnectedNode(node, address) => format!(
             "its node {} still answers at {address}; run `swarm leave --force` and `swarm join` there, \
-             then `swarm volume adopt --force {name} NODE`",
+             then `swarm volume adopt --force {name} NODE`; if that is another host, run `swarm volume \
+             restore --force --node NODE {name}`",
             host(node)
         ),
     }

@@ -417,7 +417,7 @@ fn uploads_of_a_deployed_stack_take_their_service_labels_and_survive_the_loss_of
     let _ = shop.swarm("service update --label-add swarm.backup.keep=weekly=10 shop_web").ok();
     let _ = shop.swarm("service rollback shop_web").ok();
     shop.shows(&format!("volume inspect {uploads}"), "weekly=10");
-    shop.shows(&format!("volume inspect {}", shop.volume("pg")), "0 4 * * *");
+    shop.shows(&format!("volume inspect {}", shop.volume("pg")), "0 3 * * *");
     shop.store("saved");
     let _ = shop.swarm("stack backup shop").ok();
     shop.store("mistake");
@@ -508,4 +508,25 @@ fn older_database_starts_on_a_folder_only_once_that_is_restored_or_emptied() {
 
     fs::remove_dir_all(shop.path("pg")).unwrap();
     let _ = up("db:1", "--yes").ok();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn free_task_waits_for_its_folder_also_after_the_lost_host_is_removed() {
+    let compose = SHOP.replace("[uploads:/uploads]", "[./uploads:/uploads]");
+    let shop = deployed_shop(compose.split("\nvolumes:").next().unwrap());
+    let [_, uploads] = ["pg", "uploads"].map(|it| shop.volume(it));
+    let lost = shop.swarm("node ls --quiet").ok().to_owned();
+    shop.store("saved");
+    let _ = shop.swarm("stack backup shop").ok();
+    let _ = shop.swarm("backup").ok();
+    let shop = shop.on(Node::start);
+    fs::remove_file(shop.path("uploads/file")).unwrap();
+    let _ = shop.swarm("restore --take-over --no-volumes ../key").ok();
+
+    let _ = shop.swarm(&format!("node rm --force {lost}")).ok();
+
+    shop.shows("service ps --no-trunc shop_web", "was removed");
+    let _ = shop.swarm(&format!("volume restore --yes --force --only --node self {uploads}")).ok();
+    shop.shows("exec shop_web.1 cat /uploads/file", "saved");
 }
