@@ -148,9 +148,9 @@ mod tests {
     fn invalid_and_unknown_labels_are_refused_by_name() {
         for (key, valid, invalid) in [
             (SCOPE_LABEL, &["single", "per-node"][..], &["global"][..]),
-            (BACKUP_SCHEDULE_LABEL, &["@daily", "0 3 * * *"], &["", "daily", "61 * * * *"]),
+            (BACKUP_SCHEDULE_LABEL, &["@daily", "0 3 * * *", "off"], &["", "daily", "61 * * * *"]),
             (BACKUP_TIME_ZONE_LABEL, &[], &["Europe/Berlin"]),
-            (BACKUP_VERIFY_LABEL, &[], &["@weekly", "true"]),
+            (BACKUP_VERIFY_LABEL, &["@weekly"], &["off", "true"]),
             (BACKUP_KEEP_LABEL, &["all", "last=1, yearly=2"], &["", "7", "daily=0", "within=5m"]),
             (BACKUP_BEFORE_LABEL, &["pg_dump"], &[""]),
             (BACKUP_SERVICE_LABEL, &[], &["db"]),

@@ -85,11 +85,12 @@ impl Rig {
         Some((found.severity, found.text))
     }
 
-    /// Lets the node save both volumes.
+    /// Lets the node end the backup of `s_data`.
     fn finish_backup(&mut self) {
         for _ in 0..5 {
             let Some(backup) = self.tracked("s_data").operation().cloned() else { return };
-            let snapshots = vec!["a".to_owned(), "b".to_owned()];
+            let saved = self.world.view().volumes().filter(|it| it.operation().is_some()).count();
+            let snapshots = vec!["a".to_owned(); saved];
             let result = PhaseResult { snapshots, ..PhaseResult::of(backup.phase) };
             let done = JobReport::Done(result);
             let view = self.world.view();
@@ -144,6 +145,7 @@ fn verification_waits_for_a_backup_and_runs_its_revision() {
 
     rig.begin_verification();
 
+    assert_eq!(rig.rehearsal().outcome, None);
     assert_eq!(rig.service("s-rehearsal_app").spec.image(), "app:1");
 }
 
