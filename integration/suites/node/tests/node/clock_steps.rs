@@ -115,6 +115,9 @@ fn restores_after_a_restore_at(wrong_time: fn(SystemTime) -> SystemTime) {
     create(&node, &["secret", "create", "env", "-"], "RESTIC_PASSWORD=p4ss\n");
     let flags = ["--network", "host", "--mount", "source=pg,target=/data"];
     node.serve("db", &flags, &["sleep", "100000"]);
+    let _ = node.running("db", 1);
+    // A clock that goes back makes a nightly backup due, which would then be the latest one.
+    let _ = run("volume update --label-add swarm.backup.schedule=off pg").ok();
     let address = repository.path().display();
     let _ = run(&format!("update --backup-repository {address} --backup-secret env")).ok();
     let inside = |command: &str| {
